@@ -153,7 +153,7 @@ impl ServerMetrics {
         self.backup_age_seconds.set(seconds(backups.age_ms(now_ms)));
         self.destination_age_seconds.reset();
         self.destination_failing.reset();
-        for BackupDestination { url, age_ms, failing_ms } in backups.destinations(now_ms) {
+        for BackupDestination { url, age_ms, failing_ms, .. } in backups.destinations(now_ms) {
             self.destination_age_seconds.with_label_values(&[&url]).set(seconds(age_ms));
             self.destination_failing.with_label_values(&[&url]).set(failing_ms.is_some().into());
         }

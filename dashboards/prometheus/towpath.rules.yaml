@@ -431,7 +431,7 @@ groups:
           description: >-
             The newest complete backup at a destination is more than two days old. A cluster that has never had a backup does
             not raise this alert.
-          fix: Run `towpath broker backup`, and check its schedule. If you have deleted the destination, add `--forget`.
+          fix: Run `towpath broker backup`, and check its schedule. If you no longer use the destination, add `--forget`.
       - alert: TowpathBrokerBackupFailing
         expr: max by (job, destination) (towpath_broker_backup_destination_failing) > 0
         for: 90m

@@ -101,6 +101,13 @@ impl Listing {
         self.segments.get(&object).copied()
     }
 
+    pub fn young_segments(&self) -> Vec<ObjectId> {
+        let mut young =
+            Vec::from_iter(self.segments.iter().filter(|(_, listed)| !listed.old).map(|(id, _)| *id));
+        young.sort_unstable();
+        young
+    }
+
     /// Classifies every object. Returns a finding for each that is an orphan, is unknown, or lies past a hole
     /// in the metadata log.
     pub fn account(&mut self, image: &Image, has_all_ranges: bool) -> Vec<Finding> {
@@ -147,7 +154,7 @@ impl Listing {
             Some(listed) => Some(listed),
             None => self.orphans.get(name).copied(),
         };
-        let Some(Listed { size_bytes, .. }) = listed else { return };
+        let Some(Listed { size_bytes, old: true }) = listed else { return };
         let orphans = self.accounts.entry(ORPHANS).or_default();
         *orphans = (orphans.0.saturating_sub(1), orphans.1.saturating_sub(size_bytes));
         self.accounts.retain(|_, (objects, _)| *objects > 0);

@@ -34,6 +34,8 @@ use self::account::Listing;
 use self::assess::{Assessment, assess};
 use self::index::{Unsealed, unseal_all};
 pub use self::repair::{accept_loss, repair, repair_restored};
+use crate::backup::Location;
+use crate::maintenance::{JobError, orphans};
 use crate::metadata::{Contents, Image, Metadata, ObjectId, OpenError, SegmentRange, SnapshotAt};
 use crate::partition::{is_snapshot, snapshot_keys};
 use crate::storage::{SegmentError, SegmentStore, Stores, open_by_url};
@@ -193,7 +195,7 @@ impl AuditError {
             AuditError::Metadata(error) => error.problem(),
             AuditError::NoCluster => Problem::new(
                 "this store contains no broker metadata",
-                "pass the URL that the broker was started with (--store)",
+                "pass the URL that the broker was started with (--store); in a copy, check the folder `metadata`",
             ),
             AuditError::Store(why) => Problem::new(
                 format!("the store could not be read: {why}"),
@@ -205,7 +207,12 @@ impl AuditError {
 
 /// Audits the store, and the WAL stores that its metadata names.
 pub async fn audit(store: Arc<dyn ObjectStore>, env: Env, options: Options) -> Result<Audit, AuditError> {
-    audit_stores(&Stores::new(store, open_by_url(), env), options).await
+    let mut audit = audit_stores(&Stores::new(store.clone(), open_by_url(), env.clone()), options).await?;
+    let store = Location { url: "the store".to_owned(), store, env };
+    repair::search_store(&store, &mut audit, options)
+        .await
+        .map_err(|problem| AuditError::Store(problem.message))?;
+    Ok(audit)
 }
 
 pub(crate) async fn audit_stores(stores: &Stores, options: Options) -> Result<Audit, AuditError> {
@@ -226,8 +233,12 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     let Unsealed { image, suspects: unreadable } = unseal_all(&segments, &image).await?;
     let is_complete = unreadable.is_empty();
     let accounted = listing.account(&image, is_complete).into_iter();
-    let (orphans, mut findings): (Vec<_>, Vec<_>) =
+    let (mut orphans, mut findings): (Vec<_>, Vec<_>) =
         accounted.partition(|finding| finding.kind == FindingKind::Orphan);
+    // While brokers run, a young segment may still be committed.
+    if is_complete && image.has_only_sealed_wals() {
+        orphans.extend(unexplained_segments(&segments, &image, &listing).await);
+    }
     findings.extend(image_findings(&image));
     findings.retain(|finding| is_complete || finding.kind != FindingKind::Count);
     findings.extend(wal_stores::check(stores, &image, &mut listing).await?);
@@ -302,6 +313,20 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     };
     audit.count_losses(&image);
     Ok(audit)
+}
+
+/// The young segments that the metadata lacks, if the sweep would stop at them.
+async fn unexplained_segments(segments: &SegmentStore, image: &Image, listing: &Listing) -> Vec<Finding> {
+    let mut young = listing.young_segments();
+    young.retain(|id| !image.objects.contains_key(id) && !image.tombstoned.contains_key(id));
+    let Err(JobError::UnusualOrphans(cause)) = orphans::require_usual(segments, image, &young).await else {
+        return Vec::new();
+    };
+    let what = format!("unreferenced although no broker runs; {cause}");
+    young
+        .into_iter()
+        .map(|id| Finding::of(FindingKind::Orphan, SegmentStore::segment_key(id), what.clone()))
+        .collect()
 }
 
 /// Whether an object still exists and is still unreferenced.

@@ -10,8 +10,10 @@ use towpath_env::Env;
 
 use super::AuditError;
 use crate::metadata::entry::IndexUnsealed;
-use crate::metadata::{Image, IndexPage, ObjectId, SealedObject, SealedRange, SegmentRange, Totals};
-use crate::storage::{SegmentStore, checksum_of};
+use crate::metadata::{
+    Image, IndexPage, ObjectId, PartitionId, SealedObject, SealedRange, SegmentRange, Totals,
+};
+use crate::storage::{PageInfo, SegmentStore, checksum_of};
 
 const FOOTERS_AT_ONCE: usize = 32;
 /// Limits the search if a page overlaps very many orphans.
@@ -78,6 +80,26 @@ fn covers(page: &IndexPage, range: &SegmentRange) -> bool {
         && range.last_offset <= page.last_offset
 }
 
+/// A range as the footer of its segment describes it.
+pub(super) fn range_of(
+    object: ObjectId,
+    (topic_id, partition): PartitionId,
+    pages: &[PageInfo],
+) -> Option<SegmentRange> {
+    let (first, last) = pages.first().zip(pages.last())?;
+    Some(SegmentRange {
+        topic_id,
+        partition,
+        object,
+        base_offset: first.base_offset,
+        last_offset: last.last_offset,
+        max_timestamp_ms: pages.iter().map(|page| page.max_timestamp_ms).fold(-1, i64::max),
+        position: first.position,
+        length: pages.iter().map(|page| page.length).sum(),
+        checksum: checksum_of(pages),
+    })
+}
+
 /// The ranges that may belong to one of the pages, by offset.
 async fn candidates(
     segments: &SegmentStore,
@@ -104,19 +126,8 @@ async fn candidates(
             footer => footer?,
         };
         let mut ranges = Vec::new();
-        for (&(topic_id, partition), pages) in footer.iter() {
-            let (Some(first), Some(last)) = (pages.first(), pages.last()) else { continue };
-            let mut range = SegmentRange {
-                topic_id,
-                partition,
-                object,
-                base_offset: first.base_offset,
-                last_offset: last.last_offset,
-                max_timestamp_ms: pages.iter().map(|page| page.max_timestamp_ms).fold(-1, i64::max),
-                position: first.position,
-                length: pages.iter().map(|page| page.length).sum(),
-                checksum: checksum_of(pages),
-            };
+        for (&id, pages) in footer.iter() {
+            let Some(mut range) = range_of(object, id, pages) else { continue };
             let Some(page) = lost.iter().find(|page| covers(page, &range)) else { continue };
             // Records without a timestamp expire by the time of their upload, which no footer has.
             if pages.iter().any(|page| page.max_timestamp_ms < 0) {

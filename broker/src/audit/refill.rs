@@ -1,9 +1,9 @@
-//! Finds the batches of a gap in the backups. Merging keeps replacing segments, so a backup that lacks the damaged
-//! segment often has the same batches in the segment's predecessors.
+//! Finds the batches of a gap in other segments. Merging keeps replacing segments, so the damaged segment's predecessors
+//! often have the same batches: in the store during their grace period, and in the backups.
 //!
 //! The search reads every backup until no offset is missing, because only then may the audit say that none has a copy.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -11,53 +11,54 @@ use towpath_env::Problem;
 use towpath_wire::batch::Batch;
 
 use super::assess::DamagedObject;
+use super::rebuild::range_of;
 use super::salvage::{Salvaged, salvage};
 use crate::backup::{Backup, Location, backup_key, list_backups};
 use crate::metadata::entry::Gap;
 use crate::metadata::{Image, ObjectId, PartitionId, SegmentRange, Span};
+use crate::storage::SegmentStore;
 
 /// The result of a search.
 #[derive(Default)]
-pub(super) struct Copies<'a> {
+pub(super) struct Copies {
     /// In the order in which they were found.
-    copies: Vec<Copy<'a>>,
-    /// The backups that may have further offsets, each with the reason why it was not searched.
-    pub unsearched: Vec<String>,
+    copies: Vec<Copy>,
+    /// The backups that may have further offsets, with the reason why they were not searched.
+    pub unsearched: BTreeSet<String>,
 }
 
-/// A segment of a backup, and the missing offsets that it has.
-struct Copy<'a> {
-    location: &'a Location,
-    object: ObjectId,
+/// A segment, and the missing offsets that it has.
+struct Copy {
+    location: Location,
+    key: String,
     ranges: Vec<SegmentRange>,
     offsets: Vec<Gap>,
 }
 
-struct Search<'a, 'b> {
-    store_url: &'b str,
-    image: &'b Image,
+struct Search<'a> {
+    store: &'a Location,
+    image: &'a Image,
     missing: Vec<Gap>,
-    /// The ranges that were already read at the current destination. Most backups share them.
+    /// The ranges that were already read at the current location. Most backups share them.
     tried: HashSet<(ObjectId, PartitionId)>,
-    found: Copies<'a>,
+    found: Copies,
 }
 
-impl<'a> Copies<'a> {
+impl Copies {
     pub async fn search(
-        destinations: &'a [Location],
-        store_url: &str,
+        store: &Location,
+        destinations: &[Location],
         image: &Image,
         damaged: &BTreeMap<ObjectId, DamagedObject>,
-    ) -> Result<Copies<'a>, Problem> {
+    ) -> Result<Copies, Problem> {
         let missing = damaged.values().flat_map(|object| object.gaps.clone()).collect();
-        let mut search =
-            Search { store_url, image, missing, tried: HashSet::new(), found: Copies::default() };
+        let mut search = Search { store, image, missing, tried: HashSet::new(), found: Copies::default() };
+        search.in_replaced_segments().await?;
         for location in destinations {
             search.tried.clear();
             // The copy of a corrupt segment may be corrupt in another place.
-            search
-                .read(location, image, damaged.values().flat_map(|object| object.ranges.clone()).collect())
-                .await?;
+            let own = damaged.values().flat_map(|object| object.ranges.clone()).collect();
+            search.read(location, backup_key, image, own).await?;
             search.in_backups(location).await?;
         }
         if search.missing.is_empty() {
@@ -68,19 +69,14 @@ impl<'a> Copies<'a> {
 
     /// Replaces those parts of the gaps that the search has found.
     pub async fn refill(&self, image: &Image, salvaged: &mut [Salvaged]) -> Result<(), Problem> {
+        let is_same_segment = |copy: &&Copy| salvaged.iter().any(|left| copy.ranges.contains(&left.range));
+        let (same, others): (Vec<_>, Vec<_>) = self.copies.iter().partition(is_same_segment);
+        for copy in same {
+            copy.fill(image, salvaged).await?;
+        }
         let originals = Vec::from_iter(salvaged.iter().map(|left| (left.batches.len(), left.gaps.clone())));
-        for copy in &self.copies {
-            let is_wanted =
-                |offsets: &Gap| salvaged.iter().flat_map(|left| &left.gaps).any(|gap| contains(gap, offsets));
-            if !copy.offsets.iter().any(is_wanted) {
-                continue;
-            }
-            for intact in salvage(image, &copy.ranges, &content(copy.location, copy.object).await?) {
-                let partition = (intact.range.topic_id, intact.range.partition);
-                for offsets in copy.offsets.iter().filter(|offsets| offsets.partition == partition) {
-                    salvaged.iter_mut().for_each(|left| fill(left, offsets, &intact));
-                }
-            }
+        for copy in others {
+            copy.fill(image, salvaged).await?;
         }
         // After a compaction, a backup would bring back values whose tombstones may be gone. Such a backup has more
         // bytes than the range.
@@ -96,50 +92,84 @@ impl<'a> Copies<'a> {
     }
 }
 
-impl<'a> Search<'a, '_> {
-    async fn in_backups(&mut self, location: &'a Location) -> Result<(), Problem> {
+impl Copy {
+    async fn fill(&self, image: &Image, salvaged: &mut [Salvaged]) -> Result<(), Problem> {
+        let is_wanted =
+            |offsets: &Gap| salvaged.iter().flat_map(|left| &left.gaps).any(|gap| contains(gap, offsets));
+        if !self.offsets.iter().any(is_wanted) {
+            return Ok(());
+        }
+        for intact in salvage(image, &self.ranges, &self.location.get(&self.key).await?.unwrap_or_default()) {
+            let partition = (intact.range.topic_id, intact.range.partition);
+            for offsets in self.offsets.iter().filter(|offsets| offsets.partition == partition) {
+                salvaged.iter_mut().for_each(|left| fill(left, offsets, &intact));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Search<'_> {
+    async fn in_replaced_segments(&mut self) -> Result<(), Problem> {
+        let Search { store, image, .. } = *self;
+        let segments = SegmentStore::uncached(&store.store, &store.env)?;
+        let unreferenced = image.objects.iter().filter(|(_, row)| row.live_ranges == 0).map(|(id, _)| *id);
+        // The cut of a backup from before the loss of a WAL can have offsets that were assigned again.
+        let tombstoned =
+            image.tombstoned.iter().filter(|(_, version)| Some(**version) > image.damage.wal_lost_version);
+        for object in Vec::from_iter(unreferenced.chain(tombstoned.map(|(id, _)| *id))) {
+            let footer = match segments.index(object).await {
+                Err(error) if error.is_damage() => continue,
+                footer => footer.map_err(super::repair::interrupted)?,
+            };
+            let mut ranges =
+                Vec::from_iter(footer.iter().filter_map(|(id, pages)| range_of(object, *id, pages)));
+            ranges.retain(|range| self.missing.iter().any(|gap| overlaps(range, gap)));
+            self.read(store, SegmentStore::segment_key, image, ranges).await?;
+        }
+        Ok(())
+    }
+
+    async fn in_backups(&mut self, location: &Location) -> Result<(), Problem> {
         if self.missing.is_empty() {
             return Ok(());
         }
         let listed = list_backups(location, "").await?;
-        let mut unreadable = listed.unreadable;
-        let mut has_reused_offsets = false;
+        let url = &location.url;
+        let unreadable =
+            |name: &String| format!("backup {name} at {url}, whose metadata is missing or corrupt");
+        self.found.unsearched.extend(listed.unreadable.iter().map(unreadable));
         for backup in listed.backups.iter().rev() {
             if self.missing.is_empty() {
                 break;
             }
-            match backup.image(location).await? {
-                None => unreadable.push(backup.name.clone()),
-                Some(stored) if !self.shares_history(location, backup, &stored) => {}
-                Some(stored) if stored.damage.wal_lost_version != self.image.damage.wal_lost_version => {
-                    has_reused_offsets = true;
-                }
-                Some(stored) => {
-                    let ranges = self.ranges_in(location, &stored).await?;
-                    self.read(location, &stored, ranges).await?;
-                }
+            let Some(stored) = backup.image(location).await? else {
+                self.found.unsearched.insert(unreadable(&backup.name));
+                continue;
+            };
+            let ranges = self.ranges_in(location, &stored).await?;
+            if self.shares_history(location, backup, &stored) {
+                self.read(location, backup_key, &stored, ranges).await?;
+            } else if !ranges.is_empty() {
+                self.found.unsearched.insert(format!(
+                    "some backups at {url}, which have those offsets, but perhaps with other records because of a \
+                     restore or a lost WAL; restore one as a new cluster to read it"
+                ));
             }
         }
-        if has_reused_offsets {
-            let url = &location.url;
-            let cause = "whose offsets may have been assigned again; restore one as a new cluster to read it";
-            self.found
-                .unsearched
-                .push(format!("the backups at {url} from before the loss of a WAL, {cause}"));
-        }
-        let describe =
-            |name| format!("backup {name} at {}, whose metadata is missing or corrupt", location.url);
-        self.found.unsearched.extend(unreadable.into_iter().map(describe));
         Ok(())
     }
 
-    /// A restore and a disk that was rolled back both assign offsets again.
+    /// A restore, a disk that was rolled back, and the loss of a WAL all assign offsets again.
     fn shares_history(&self, location: &Location, backup: &Backup, stored: &Image) -> bool {
         let image = self.image;
+        if stored.damage.wal_lost_version != image.damage.wal_lost_version {
+            return false;
+        }
         if stored.store_id == image.store_id {
             // A plain copy of the store has the same ID, but may have other records.
             let newest_ms = image.backups.kept.get(&location.url).and_then(|kept| kept.newest_ms);
-            let is_own = backup.store == self.store_url || newest_ms >= Some(backup.began_ms);
+            let is_own = backup.store == self.store.url || newest_ms >= Some(backup.began_ms);
             return is_own && stored.version <= image.version;
         }
         let ancestors = &image.backups.ancestors;
@@ -166,9 +196,7 @@ impl<'a> Search<'a, '_> {
                     }
                 }
             }
-            ranges.retain(|range| {
-                range.last_offset >= gap.first_offset && range.base_offset <= gap.last_offset
-            });
+            ranges.retain(|range| overlaps(range, gap));
             // Only the size of a compacted range shows whether a copy has the right batches.
             ranges.retain(|range| !may_be_compacted(backup, range) || may_be_compacted(self.image, range));
             all.extend(ranges);
@@ -179,7 +207,8 @@ impl<'a> Search<'a, '_> {
     /// Notes the missing offsets that these ranges of `backup` have.
     async fn read(
         &mut self,
-        location: &'a Location,
+        location: &Location,
+        key_of: fn(ObjectId) -> String,
         backup: &Image,
         ranges: Vec<SegmentRange>,
     ) -> Result<(), Problem> {
@@ -190,8 +219,8 @@ impl<'a> Search<'a, '_> {
             }
         }
         for (object, ranges) in by_object {
-            let mut offsets = Vec::new();
-            for intact in salvage(self.image, &ranges, &content(location, object).await?) {
+            let (key, mut offsets) = (key_of(object), Vec::new());
+            for intact in salvage(self.image, &ranges, &location.get(&key).await?.unwrap_or_default()) {
                 for available in self.available_in(backup, &intact) {
                     offsets.extend(remove(
                         &mut self.missing,
@@ -201,7 +230,7 @@ impl<'a> Search<'a, '_> {
                 }
             }
             if !offsets.is_empty() {
-                self.found.copies.push(Copy { location, object, ranges, offsets });
+                self.found.copies.push(Copy { location: location.clone(), key, ranges, offsets });
             }
         }
         Ok(())
@@ -223,6 +252,12 @@ impl<'a> Search<'a, '_> {
 
 async fn content(location: &Location, object: ObjectId) -> Result<Bytes, Problem> {
     Ok(location.get(&backup_key(object)).await?.unwrap_or_default())
+}
+
+fn overlaps(range: &SegmentRange, gap: &Gap) -> bool {
+    (range.topic_id, range.partition) == gap.partition
+        && range.last_offset >= gap.first_offset
+        && range.base_offset <= gap.last_offset
 }
 
 fn may_be_compacted(image: &Image, range: &SegmentRange) -> bool {

@@ -9,21 +9,24 @@ use towpath_wire::batch::{Batch, BatchBuilder, ControlKind};
 
 use super::assess::{DamagedObject, content};
 use super::lost_state::{States, states_of};
+use super::rebuild::Rebuilt;
 use super::refill::Copies;
 use super::salvage::{Salvaged, salvage};
-use super::{Audit, FindingKind, Options, audit};
+use super::{Audit, FindingKind, Options, audit_stores};
 use crate::backup::{Location, Restored, backup_key};
 use crate::metadata::entry::{DamageChanged, Entry, Gap, IndexUnsealed, SegmentsMerged};
 use crate::metadata::{Format, Image, Metadata, ObjectId, SegmentRange, Span};
 use crate::partition::log_state::LogState;
-use crate::storage::{Cover, SegmentBuilder, SegmentStore, disagreement, footer_of, is_intact};
+use crate::storage::{
+    Cover, SegmentBuilder, SegmentStore, Stores, disagreement, footer_of, is_intact, open_by_url,
+};
 
 struct Repair<'a> {
     store: &'a Location,
     segments: SegmentStore,
     destinations: &'a [Location],
-    /// What the backups have of the offsets that the last audit has missed.
-    copies: Copies<'a>,
+    /// What other segments have of the offsets that the last audit has missed.
+    copies: Copies,
     options: Options,
     /// The keys of the objects that were copied, rebuilt or replaced without a loss.
     repaired: Vec<String>,
@@ -47,10 +50,19 @@ pub async fn repair(store: &Location, destinations: &[Location], options: Option
     }
 }
 
-/// Completes the restore of a damaged backup with what can be rebuilt, and with the other backups at its destination.
+/// Removes the offsets from the audit's losses that the store's replaced segments still have. Writes nothing.
+pub(super) async fn search_store(
+    store: &Location,
+    audit: &mut Audit,
+    options: Options,
+) -> Result<(), Problem> {
+    Repair::new(store, &[], options)?.search(audit).await
+}
+
+/// Completes the restore of a damaged backup with what can be rebuilt, and with the other backups.
 pub async fn repair_restored(
     store: &Location,
-    from: &Location,
+    destinations: &[Location],
     restored: &mut Restored,
 ) -> Result<(), Problem> {
     let is_record_object = |key: &String| key.starts_with("objects/");
@@ -59,7 +71,7 @@ pub async fn repair_restored(
     }
     // The restore has copied corrupt segments too, and orphans do not matter here.
     let options = Options { checksums: true, grace: Duration::from_hours(24) };
-    let audit = repair(store, std::slice::from_ref(from), options).await?;
+    let audit = repair(store, destinations, options).await?;
     restored.damaged.retain(|key| !is_record_object(key));
     restored.damaged.extend(audit.assessment.objects.into_keys().map(backup_key));
     Ok(())
@@ -82,7 +94,11 @@ pub async fn accept_loss(
     if audit.lost_offsets != count {
         let instead = destinations.first().map(|first| format!(", but with --repair-from {}", first.url));
         return Err(Problem::new(
-            format!("the number of lost offsets is {}, not {count}; none was given up", audit.lost_offsets),
+            format!(
+                "the number of lost offsets is {}, not {count}; none was given up, and {} objects were repaired",
+                audit.lost_offsets,
+                audit.repaired.len()
+            ),
             format!(
                 "run the audit without --accept-loss{}, and check its result",
                 instead.unwrap_or_default()
@@ -126,23 +142,30 @@ impl<'a> Repair<'a> {
         Ok(Repair { store, segments, destinations, copies: Copies::default(), options, repaired: Vec::new() })
     }
 
-    /// An offset that the backups have does not count as lost.
     async fn audit(&mut self) -> Result<Audit, Problem> {
-        let audited = audit(self.store.store.clone(), self.store.env.clone(), self.options).await;
-        let mut audit = audited.map_err(|error| error.problem())?;
+        let stores = Stores::new(self.store.store.clone(), open_by_url(), self.store.env.clone());
+        let mut audit = audit_stores(&stores, self.options).await.map_err(|error| error.problem())?;
         audit.repaired = self.repaired.clone();
-        if !self.destinations.is_empty() && audit.lost_offsets > 0 {
-            let image = self.store.open_metadata().await?.image();
-            self.copies =
-                Copies::search(self.destinations, &self.store.url, &image, &audit.assessment.objects).await?;
-            audit.unsearched = self.copies.unsearched.clone();
-            for (id, object) in &mut audit.assessment.objects {
-                let salvaged = self.salvage(&image, *id, &object.ranges).await?;
-                object.gaps = salvaged.into_iter().flat_map(|left| left.gaps).collect();
-            }
-            audit.count_losses(&image);
-        }
+        self.search(&mut audit).await?;
         Ok(audit)
+    }
+
+    /// An offset that another segment has does not count as lost.
+    async fn search(&mut self, audit: &mut Audit) -> Result<(), Problem> {
+        if audit.lost_offsets == 0 {
+            return Ok(());
+        }
+        let image = Metadata::replay(self.store.store.clone(), self.store.env.clone()).await;
+        let image = image.map_err(|error| error.problem())?;
+        self.copies =
+            Copies::search(self.store, self.destinations, &image, &audit.assessment.objects).await?;
+        audit.unsearched = self.copies.unsearched.iter().cloned().collect();
+        for (id, object) in &mut audit.assessment.objects {
+            let salvaged = self.salvage(&image, *id, &object.ranges).await?;
+            object.gaps = salvaged.into_iter().flat_map(|left| left.gaps).collect();
+        }
+        audit.count_losses(&image);
+        Ok(())
     }
 
     async fn salvage(
@@ -186,7 +209,7 @@ impl<'a> Repair<'a> {
         Ok(())
     }
 
-    /// Rebuilds the index pages whose segments all exist. Once no page is unreadable, replaces the segments whose
+    /// Rebuilds the index pages. Once no page is unreadable, replaces the segments whose
     /// batches are all available.
     async fn rebuild(&mut self, audit: &Audit) -> Result<(), Problem> {
         let assessment = &audit.assessment;
@@ -194,7 +217,14 @@ impl<'a> Repair<'a> {
             return Ok(());
         }
         let metadata = self.store.open_metadata().await?;
-        for page in assessment.pages.iter().filter(|page| page.placeholders.is_empty()) {
+        // A missing segment must not hide the page's other segments. But without its size, which only the page has, no
+        // backup could refill a compacted range later.
+        let image = metadata.image();
+        let is_rebuildable = |rebuilt: &&Rebuilt| {
+            let page = &rebuilt.entry.page;
+            rebuilt.placeholders.is_empty() || !image.may_be_compacted(page.partition, page.base_offset)
+        };
+        for page in assessment.pages.iter().filter(is_rebuildable) {
             metadata.propose(Entry::IndexUnsealed(page.entry.clone())).await.map_err(interrupted)?;
             self.repaired.push(SegmentStore::segment_key(page.entry.page.object.id));
         }

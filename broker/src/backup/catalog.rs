@@ -11,7 +11,7 @@
 //! objects/ID         a segment or an index object
 //! files/HASH         one version of an object of the linking service
 //! ```
-//! No folder has a name that a broker uses, so a broker that is started here by mistake deletes nothing.
+//! No folder has a name that a broker uses, so even a broker of version 0.6 that is started here deletes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -27,14 +27,15 @@ use super::location::WriteError;
 use super::{Location, backup_key};
 use crate::metadata::{Image, Incarnation, ObjectId, portable};
 
-const OWNER: &str = "backup-of";
+const OWNER: &str = portable::DESTINATION_MARKER;
 const RUNNING: &str = "running";
 const SUMMARIES: &str = "backups";
 const CHECKPOINTS: &str = "checkpoints";
 const CONTENTS: &str = "contents";
+const SPARE_SUMMARIES: &str = "spares/backups";
 /// Everything that a summary refers to.
-const FOLDERS: [&str; 6] =
-    [CHECKPOINTS, CONTENTS, "spares/checkpoints", "spares/contents", "objects", "files"];
+const FOLDERS: [&str; 7] =
+    [CHECKPOINTS, CONTENTS, SPARE_SUMMARIES, "spares/checkpoints", "spares/contents", "objects", "files"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
@@ -97,13 +98,8 @@ impl Backup {
         read_either(at, &keys).await?.map(|content| from_json(at, &keys[0], &content)).transpose()
     }
 
-    /// All keys that the backup needs, apart from its summary. Fails if they are unknown.
-    pub(super) async fn needed_keys(&self, at: &Location) -> Result<Vec<String>, Problem> {
-        let contents = self.contents(at).await?.ok_or_else(|| blocks_expiry(at, CONTENTS, &self.name))?;
-        let mut needed = Vec::from_iter(contents.objects.into_iter().chain(contents.damaged).map(backup_key));
-        needed.extend(contents.files.into_values());
-        needed.extend([CHECKPOINTS, CONTENTS].into_iter().flat_map(|folder| keys(folder, &self.name)));
-        Ok(needed)
+    pub(super) fn blocks_expiry(&self, at: &Location) -> Problem {
+        blocks_expiry(at, CONTENTS, &self.name)
     }
 
     pub(super) async fn write(
@@ -138,6 +134,8 @@ pub(super) struct Catalog {
     pub backups: Vec<Backup>,
     /// By key.
     pub sizes: HashMap<String, u64>,
+    /// When the first backup to the destination began, by the destination's clock.
+    pub reserved_ms: Option<i64>,
     /// Why not even the command's ID could be written, if the destination is full.
     pub no_room: Option<Problem>,
     run_id: Bytes,
@@ -167,7 +165,8 @@ impl Catalog {
             Err(WriteError::Full(problem)) => Some(problem),
             Err(WriteError::Other(problem)) => return Err(problem),
         };
-        Ok(Catalog { backups, sizes: list_sizes(at).await?, no_room, run_id })
+        let reserved_ms = at.head(OWNER).await?.map(|marker| marker.last_modified.timestamp_millis());
+        Ok(Catalog { backups, sizes: list_sizes(at).await?, reserved_ms, no_room, run_id })
     }
 
     /// Fails once another backup has begun. That backup deletes the objects that it has listed, unless it finds a
@@ -265,10 +264,16 @@ impl Listed {
 
 /// The backups whose names begin with `prefix`.
 pub(crate) async fn list_backups(at: &Location, prefix: &str) -> Result<Listed, Problem> {
-    let mut names = BTreeSet::new();
-    for folder in [SUMMARIES, "spares/backups"] {
+    let names_in = async |folder| -> Result<BTreeSet<String>, Problem> {
         let objects = at.list(folder).await?;
-        names.extend(objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned));
+        Ok(objects.iter().filter_map(|object| object.location.filename()).map(str::to_owned).collect())
+    };
+    let mut names = names_in(SUMMARIES).await?;
+    for name in &names_in(SPARE_SUMMARIES).await? - &names {
+        // Version 0.6 leaves the spares of a backup that it expires.
+        if at.head(&keys(CHECKPOINTS, &name)[0]).await?.is_some() {
+            names.insert(name);
+        }
     }
     names.retain(|name| name.starts_with(prefix));
     let mut reads =

@@ -72,8 +72,11 @@ struct Run<'a> {
 
 /// Why a run has made no backup.
 enum RunError {
-    /// The destination was full, and the run has deleted what it could.
-    MadeRoom(Problem),
+    /// `expired` is the number of backups that the run has then deleted, or `None` if it could delete no object.
+    Full {
+        problem: Problem,
+        expired: Option<usize>,
+    },
     Failed(Problem),
 }
 
@@ -102,7 +105,9 @@ pub async fn create(
     let mut run =
         Run { store, destination, metadata: &metadata, options, began_ms, id: store.env.uuid(), is_recorded };
     let mut result = Box::pin(run.run()).await;
-    if let Err(RunError::MadeRoom(_)) = result {
+    let mut expired_first = 0;
+    if let Err(RunError::Full { expired: Some(expired), .. }) = result {
+        expired_first = expired;
         run.id = store.env.uuid();
         result = Box::pin(run.run()).await;
     }
@@ -113,7 +118,19 @@ pub async fn create(
     if is_recorded {
         metadata.checkpoint_if_stopped().await;
     }
-    result.map_err(|(RunError::MadeRoom(problem) | RunError::Failed(problem))| problem)
+    match result {
+        Ok(created) => Ok(Created { expired: expired_first + created.expired, ..created }),
+        Err(RunError::Failed(problem)) => Err(problem),
+        Err(RunError::Full { problem, expired }) => Err(Problem::new(
+            format!(
+                "{}; backups that were deleted to make room: {}",
+                problem.message,
+                expired_first + expired.unwrap_or_default()
+            ),
+            "enlarge the destination; or, if it has several backups, run the backup with a shorter --keep, which first \
+             deletes the older ones except the newest intact one, and set the period back afterwards",
+        )),
+    }
 }
 
 /// Lets the brokers report a backup whose destination could not even be opened.
@@ -139,8 +156,8 @@ pub async fn destinations(store: &Location) -> Result<Vec<String>, Problem> {
 pub async fn forget(store: &Location, destination: &str, opened: Option<&Location>) -> Result<bool, Problem> {
     let metadata = store.open_metadata().await?;
     let mut others = metadata.image().backups.kept.clone();
-    let was_kept = others.remove(destination).is_some();
-    if !was_kept && !metadata.image().backups.failed.contains_key(destination) {
+    let kept = others.remove(destination);
+    if kept.is_none() && !metadata.image().backups.failed.contains_key(destination) {
         let known = Vec::from_iter(others.into_keys());
         let fix = if known.is_empty() {
             "check --store".to_owned()
@@ -156,12 +173,20 @@ pub async fn forget(store: &Location, destination: &str, opened: Option<&Locatio
     };
     // The same backups may also be recorded under another URL.
     if let Some(oldest_ms) = listed.iter().flatten().map(|backup| backup.began_ms).min()
-        && was_kept
+        && let Some(kept) = kept
         && others.values().all(|other| other.oldest_ms != oldest_ms)
     {
+        // Version 0.6 knows no other way to change a destination's record.
+        let steps = [BackupStep::Begun, BackupStep::Finished(KeptBackups { is_retired: true, ..kept })];
+        let id = store.env.uuid();
+        let entries = steps.map(|step| Entry::BackupChanged(BackupChanged::new(destination, id, step)));
+        metadata.propose_all(entries.into()).await.map_err(|error| error.problem())?;
         return Err(Problem::new(
-            format!("{destination} still has backups"),
-            "delete all of its objects first",
+            format!(
+                "{destination} still has backups, so `erasure check` still waits for them; their age no longer raises \
+                 an alert"
+            ),
+            "when you no longer need them, delete all of the destination's objects, and run this command again",
         ));
     }
     let entry = BackupChanged::new(destination, Uuid::nil(), BackupStep::Forgotten);
@@ -227,13 +252,8 @@ impl Run<'_> {
             Ok(copied) => copied,
             Err(WriteError::Other(problem)) => return Err(problem.into()),
             Err(WriteError::Full(problem)) => {
-                let fix = "enlarge the destination, or run the backup with a shorter --keep, which first deletes the \
-                           older backups except the newest complete one";
-                let problem = Problem::new(problem.message, fix);
-                if catalog.make_room(self.destination, expiry_ms, self.store, &cut.image).await? {
-                    return Err(RunError::MadeRoom(problem));
-                }
-                return Err(problem.into());
+                let expired = catalog.make_room(self.destination, expiry_ms, self.store, &cut.image).await?;
+                return Err(RunError::Full { problem, expired });
             }
         };
         // An earlier backup may have the only intact copy of damaged records.
@@ -245,6 +265,7 @@ impl Run<'_> {
             oldest_ms: kept.iter().map(|kept| kept.began_ms).fold(self.began_ms, i64::min),
             newest_ms: kept.iter().rfind(|kept| kept.is_complete).map(|newest| newest.began_ms.min(now_ms)),
             shares_disk: self.options.shares_disk,
+            is_retired: false,
         };
         let failed_ms = (!backup.is_complete).then_some(self.began_ms);
         self.record_with(BackupStep::Finished(finished), failed_ms).await.map_err(|error| error.problem())?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use towpath_env::Problem;
 
 use super::catalog::{Catalog, list_backups};
-use super::{Backup, Location, segments};
+use super::{Backup, Location, backup_key, segments};
 use crate::metadata::Image;
 
 const DAY_MS: i64 = 24 * 3_600_000;
@@ -21,12 +21,14 @@ impl Catalog {
         if let Some(period) = requested {
             return i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
         }
-        if let Some(period_ms) = self.backups.last().and_then(|newest| newest.keep_ms) {
-            return period_ms;
+        let recorded_ms = self.backups.iter().rev().find_map(|backup| backup.keep_ms);
+        match (self.backups.last(), recorded_ms) {
+            (Some(newest), Some(period_ms)) if newest.keep_ms.is_some() => period_ms,
+            _ => {
+                let times = Vec::from_iter(self.backups.iter().map(|backup| backup.began_ms));
+                inferred_period_ms(&times, self.reserved_ms, now_ms).max(recorded_ms.unwrap_or(0))
+            }
         }
-        // Version 0.6 has recorded no period, so this is the shortest one that explains all backups.
-        let oldest_ms = self.backups.iter().map(|backup| backup.began_ms).fold(now_ms, i64::min);
-        (((now_ms - oldest_ms) / DAY_MS + 1) * DAY_MS).max(DEFAULT_PERIOD_MS)
     }
 
     /// Follows a new backup. Deletes the backups that began before `oldest_ms`, and returns the others.
@@ -39,24 +41,56 @@ impl Catalog {
     }
 
     /// Precedes a backup of `cut` that does not fit. Deletes the backups that began before `oldest_ms`, except the newest
-    /// complete one, and what failed backups have copied in vain. Returns whether anything was deleted.
+    /// intact one, and what failed backups have copied in vain. Returns the number of those backups, or `None` if no
+    /// object was deleted.
     pub async fn make_room(
         &self,
         at: &Location,
         oldest_ms: i64,
         store: &Location,
         cut: &Image,
-    ) -> Result<bool, Problem> {
+    ) -> Result<Option<usize>, Problem> {
         // An earlier backup may have the only intact copy of damaged records.
-        let Some(mut needed) = segments::keys_of_intact_store(store, cut).await? else { return Ok(false) };
+        let Some(mut needed) = segments::keys_of_intact_store(store, cut).await? else { return Ok(None) };
         // They are small, and the next backup may need any of them.
-        needed.extend(self.sizes.keys().filter(|key| key.starts_with("files/")).cloned());
+        needed.extend(self.files());
         self.cancel_running(at).await?;
         let mut kept = list_backups(at, "").await?.require_readable(at)?;
-        let newest_complete = kept.iter().rposition(|backup| backup.is_complete).unwrap_or(0);
-        let expired =
-            Vec::from_iter(kept.extract_if(..newest_complete, |backup| backup.began_ms < oldest_ms));
-        Ok(self.delete(at, &expired, &kept, needed).await? > 0)
+        let mut newest_intact = 0;
+        for (index, backup) in kept.iter().enumerate().rev() {
+            if self.is_restorable(at, backup).await? {
+                newest_intact = index;
+                break;
+            }
+        }
+        let expired = Vec::from_iter(kept.extract_if(..newest_intact, |backup| backup.began_ms < oldest_ms));
+        Ok((self.delete(at, &expired, &kept, needed).await? > 0).then_some(expired.len()))
+    }
+
+    async fn is_restorable(&self, at: &Location, backup: &Backup) -> Result<bool, Problem> {
+        let Some(image) = backup.image(at).await?.filter(|_| backup.is_complete) else { return Ok(false) };
+        let keys = segments::keys_in_backup(at, &image).await?;
+        Ok(keys.is_some_and(|keys| keys.iter().all(|key| self.sizes.contains_key(key))))
+    }
+
+    fn files(&self) -> impl Iterator<Item = String> {
+        self.sizes.keys().filter(|key| key.starts_with("files/")).cloned()
+    }
+
+    /// All keys that the backup needs. Fails if they are unknown.
+    async fn needed_by(&self, at: &Location, backup: &Backup) -> Result<Vec<String>, Problem> {
+        let mut needed = backup.own_keys().concat();
+        if let Some(contents) = backup.contents(at).await? {
+            needed.extend(contents.objects.into_iter().chain(contents.damaged).map(backup_key));
+            needed.extend(contents.files.into_values());
+        } else if let Some(image) = backup.image(at).await?
+            && let Some(keys) = segments::keys_in_backup(at, &image).await?
+        {
+            needed.extend(keys.into_iter().chain(self.files()));
+        } else {
+            return Err(backup.blocks_expiry(at));
+        }
+        Ok(needed)
     }
 
     /// Returns the number of deleted objects.
@@ -68,7 +102,7 @@ impl Catalog {
         mut needed: HashSet<String>,
     ) -> Result<usize, Problem> {
         for backup in kept {
-            needed.extend(backup.needed_keys(at).await?);
+            needed.extend(self.needed_by(at, backup).await?);
         }
         for backup in expired {
             backup.remove(at).await?;
@@ -76,5 +110,34 @@ impl Catalog {
         let unneeded = Vec::from_iter(self.sizes.keys().filter(|key| !needed.contains(*key)).cloned());
         at.delete(&unneeded).await?;
         Ok(unneeded.len())
+    }
+}
+
+/// Version 0.6 has recorded no period. `times` are those of its backups, and `reserved_ms` that of the first one ever.
+fn inferred_period_ms(times: &[i64], reserved_ms: Option<i64>, now_ms: i64) -> i64 {
+    let oldest_ms = times.iter().copied().fold(now_ms, i64::min);
+    let newest_ms = times.iter().copied().fold(oldest_ms, i64::max);
+    let has_expired_backups = reserved_ms.is_some_and(|reserved_ms| reserved_ms < oldest_ms - DAY_MS);
+    if has_expired_backups && newest_ms - oldest_ms <= DEFAULT_PERIOD_MS {
+        return DEFAULT_PERIOD_MS;
+    }
+    // The period is at least as long as the oldest backup has been kept.
+    (((now_ms - oldest_ms) / DAY_MS + 1) * DAY_MS).max(DEFAULT_PERIOD_MS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inferred_period_is_the_default_only_if_the_destination_has_shown_no_longer_one() {
+        let days = |oldest: i64, newest: i64, reserved: i64| {
+            let times = [oldest, newest].map(|age| 1 - age * DAY_MS);
+            inferred_period_ms(&times, Some(-reserved * DAY_MS), 0) / DAY_MS
+        };
+        assert_eq!(days(10, 3, 300), 7, "a default schedule that has stalled");
+        assert_eq!(days(10, 3, 10), 10, "nothing has expired yet");
+        assert_eq!(days(93, 3, 300), 93);
+        assert_eq!(inferred_period_ms(&[], None, 0), DEFAULT_PERIOD_MS);
     }
 }

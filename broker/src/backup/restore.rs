@@ -98,7 +98,8 @@ pub async fn restore(
         expiry_resumes_ms: None,
     });
     // These backups keep erased records until an operator deletes them, and `erasure check` must know that.
-    let kept = KeptBackups { oldest_ms: backup.began_ms, newest_ms: None, shares_disk: false };
+    let kept =
+        KeptBackups { oldest_ms: backup.began_ms, newest_ms: None, shares_disk: false, is_retired: false };
     backups.kept.entry(from.url.clone()).or_insert(kept);
     let is_move =
         damaged.is_empty() && is_last_state(&backup, original).await && claim_move(from, &backup).await;

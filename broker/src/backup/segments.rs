@@ -103,12 +103,22 @@ pub(super) async fn keys_of_intact_store(
     store: &Location,
     image: &Image,
 ) -> Result<Option<HashSet<String>>, Problem> {
-    let needed = find_needed(image, Direction::Backup, store, SegmentStore::segment_key).await?;
-    if !needed.unreadable_pages.is_empty() || !image.damage.found.is_empty() {
+    if !image.damage.found.is_empty() {
         return Ok(None);
     }
-    let objects = needed.segments.into_keys().chain(index_objects(image, Direction::Backup).into_keys());
-    Ok(Some(objects.map(backup_key).collect()))
+    Ok(find_needed(image, Direction::Backup, store, SegmentStore::segment_key).await?.keys(image))
+}
+
+/// The same for a backup that exists. `None` if one of its index pages is unreadable.
+pub(super) async fn keys_in_backup(at: &Location, image: &Image) -> Result<Option<HashSet<String>>, Problem> {
+    Ok(find_needed(image, Direction::Backup, at, backup_key).await?.keys(image))
+}
+
+impl Needed {
+    fn keys(self, image: &Image) -> Option<HashSet<String>> {
+        let objects = self.segments.into_keys().chain(index_objects(image, Direction::Backup).into_keys());
+        self.unreadable_pages.is_empty().then(|| objects.map(backup_key).collect())
+    }
 }
 
 pub(super) struct Copied {

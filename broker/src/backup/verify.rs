@@ -10,6 +10,7 @@ use super::catalog::{Listed, list_backups, list_sizes, read_either, with_digest,
 use super::copy::{Item, Kind};
 use super::segments::{Direction, find_needed, index_objects};
 use super::{Backup, Location, backup_key};
+use crate::storage::is_intact;
 
 /// Each read has a whole object in memory.
 const READS_IN_FLIGHT: usize = 8;
@@ -49,6 +50,8 @@ struct Verification<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Intact,
+    /// In the ranges that one backup needs.
+    PartlyIntact,
     Repaired,
     Damaged,
 }
@@ -141,7 +144,7 @@ impl Verification<'_> {
     /// Returns the keys of the items.
     async fn verify_all(&mut self, mut items: Vec<Item>) -> Result<Vec<String>, Problem> {
         let keys = items.iter().map(|item| item.to_key.clone()).collect();
-        items.retain(|item| !self.states.contains_key(&item.to_key));
+        items.retain(|item| self.states.get(&item.to_key).is_none_or(|state| *state == State::PartlyIntact));
         let this = &*self;
         let checks = stream::iter(items)
             .map(|item| async move { this.verify_item(&item).await.map(|state| (item.to_key, state)) });
@@ -151,13 +154,16 @@ impl Verification<'_> {
     }
 
     async fn verify_item(&self, item: &Item) -> Result<State, Problem> {
-        let is_intact = if self.checksums || matches!(item.kind, Kind::Index(_)) {
-            self.at.get(&item.to_key).await?.is_some_and(|content| item.is_intact(&content))
-        } else {
-            self.sizes.get(&item.to_key) == Some(&item.size_bytes)
-        };
-        if is_intact {
-            return Ok(State::Intact);
+        if !self.checksums && !matches!(item.kind, Kind::Index(_)) {
+            if self.sizes.get(&item.to_key) == Some(&item.size_bytes) {
+                return Ok(State::Intact);
+            }
+        } else if let Some(content) =
+            self.at.get(&item.to_key).await?.filter(|content| item.is_intact(content))
+        {
+            let has_unread_ranges = matches!(item.kind, Kind::Segment { live: Some(_) });
+            let is_whole = !has_unread_ranges || is_intact(&content, |_| true);
+            return Ok(if is_whole { State::Intact } else { State::PartlyIntact });
         }
         let Some(original) = self.original else { return Ok(State::Damaged) };
         let content = match item.kind {

@@ -55,8 +55,10 @@ impl Owners<'_> {
             trashed.iter().find(|it| self.before.topic(name).is_some_and(|known| known.id == it.id));
         // The partition may have had no coordinator at the deletion. A held group's offsets are its link's.
         if owner.is_none() && !self.is_held {
-            owner =
-                trashed.iter().find(|it| it.previous_deleted_ms < commit_ms && commit_ms <= it.deleted_ms);
+            owner = trashed.iter().find(|topic| {
+                let (after_ms, until_ms) = topic.last_use();
+                after_ms < commit_ms && commit_ms <= until_ms
+            });
             if self.image.topic(name).is_none() {
                 owner = owner.or(trashed.last());
             }
@@ -179,5 +181,35 @@ impl Transfer<'_> {
         }
         copy_pending(inner, from, from_key, to, to_key, selects)?;
         remove(from, inner, &Vec::from_iter(moved))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::entry::trash_changed::{TrashChanged, TrashStep};
+    use crate::metadata::tests::topic;
+    use crate::metadata::{Entry, Format};
+
+    #[test]
+    fn an_offset_without_a_topic_id_stays_with_its_topic_through_replacements_that_no_broker_has_served() {
+        let mut image = Image::default();
+        image.format = Format::V2;
+        let change = |image: &mut Image, topic_id, deleted_ms, step| {
+            image.apply(&Entry::TrashChanged(TrashChanged { topic_id, deleted_ms, step })).unwrap();
+        };
+        let [first, second] = [1, 2].map(|number| topic("events", number, 1));
+        let (mut trashed, mut named) = (first.id, second.id);
+        let committed_at_15 = second.id;
+        image.apply(&first.into()).unwrap();
+        change(&mut image, trashed, 10, TrashStep::Deleted);
+        image.apply(&second.into()).unwrap();
+        for deleted_ms in [20, 30, 40, 50] {
+            change(&mut image, named, deleted_ms, TrashStep::Deleted);
+            change(&mut image, trashed, 0, TrashStep::Restored);
+            std::mem::swap(&mut trashed, &mut named);
+            let owners = Owners { before: &image, image: &image, is_held: false };
+            assert_eq!(owners.former_topic_by_time("events", 15).unwrap_or(named), committed_at_15);
+        }
     }
 }

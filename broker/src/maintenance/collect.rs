@@ -62,6 +62,7 @@ impl Collector {
         let mut due: Vec<ObjectId> = due.collect();
         due.retain(|object| !image.backups.pins(image.tombstoned[object]));
         due.sort_unstable();
+        let due = super::damage::unneeded_by_repair(&self.shared.segments, &image, due).await;
         let mut result = Ok(());
         for chunk in due.chunks(BULK_MAX) {
             let keys: Vec<String> = chunk.iter().map(|object| SegmentStore::segment_key(*object)).collect();

@@ -97,3 +97,30 @@ pub(super) async fn unrelated(
     }
     unrelated
 }
+
+/// The objects that have none of the damaged offsets. The others, such as the inputs of a merge whose result is lost, may
+/// be their only copy.
+pub(super) async fn unneeded_by_repair(
+    segments: &SegmentStore,
+    image: &Image,
+    objects: Vec<ObjectId>,
+) -> Vec<ObjectId> {
+    let gaps = &image.damage.found | &segments.damage.confirmed();
+    if gaps.is_empty() {
+        return objects;
+    }
+    let mut unneeded = Vec::new();
+    for object in objects {
+        let may_be_needed = match segments.index(object).await {
+            Ok(footer) => gaps.iter().any(|gap| {
+                let mut pages = footer.get(&gap.partition).into_iter().flat_map(|pages| pages.iter());
+                pages.any(|page| page.base_offset <= gap.last_offset && page.last_offset >= gap.first_offset)
+            }),
+            Err(error) => !error.is_damage(),
+        };
+        if !may_be_needed {
+            unneeded.push(object);
+        }
+    }
+    unneeded
+}

@@ -11,7 +11,7 @@ mod dead_bytes;
 pub(crate) mod expiry;
 mod index;
 pub(crate) mod merge;
-mod orphans;
+pub(crate) mod orphans;
 pub(crate) mod replace;
 mod retention;
 mod rewrite_locks;
@@ -24,6 +24,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use retention::successor;
+pub(crate) use rounds::JobError;
 pub(crate) use upload::{Run, Transfer};
 
 use crate::background::Background;
@@ -35,7 +36,7 @@ use index::Indexer;
 use merge::{Merger, Rules};
 use retention::Retention;
 use rewrite_locks::RewriteLocks;
-use rounds::{JobError, REQUESTS_IN_FLIGHT, run_all};
+use rounds::{REQUESTS_IN_FLIGHT, run_all};
 use sweep::Sweeper;
 use upload::Uploader;
 

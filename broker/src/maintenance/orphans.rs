@@ -14,54 +14,91 @@ use crate::storage::{PageInfo, SegmentError, SegmentStore, byte_range};
 
 /// About fifty crashes between two sweeps.
 const ORPHANS_MAX: usize = 256;
-/// The uploads and rewrites that can be in progress while topics are deleted.
-const OF_UNKNOWN_TOPICS_MAX: usize = 16;
+/// The size of a batch's header. A smaller object has no record.
+const BATCH_BYTES_MIN: usize = 61;
 
 /// Fails unless all of these objects may be deleted.
-pub(super) async fn require_usual(
+pub(crate) async fn require_usual(
     segments: &SegmentStore,
     image: &Image,
     orphans: &[ObjectId],
 ) -> Result<(), JobError> {
+    let mut check = Check { segments, image, present: HashSet::new() };
     let mut existing = 0;
-    let mut of_unknown_topics = HashSet::new();
-    for &object in orphans {
-        let footer = match segments.index(object).await {
-            Ok(footer) => footer,
-            Err(SegmentError::Gone { .. }) => continue,
-            Err(error) if error.is_damage() => Default::default(),
+    for &orphan in orphans {
+        match check.objection(orphan).await {
+            Ok(None) => existing += 1,
+            Ok(Some(cause)) => return Err(JobError::UnusualOrphans(format!("segment {orphan} {cause}"))),
+            Err(SegmentError::Gone { object }) if object == SegmentStore::segment_key(orphan) => {}
             Err(error) => return Err(error.into()),
-        };
-        existing += 1;
-        let mut partitions = Vec::from_iter(footer.iter());
-        partitions.sort_by_key(|(id, _)| **id);
-        let mut is_compared = false;
-        for (&id, pages) in partitions {
-            let Some(topic) = image.topic_by_id(id.0) else {
-                of_unknown_topics.insert(object);
-                continue;
-            };
-            let Some(page) = pages.last() else { continue };
-            let mut is_new = page.last_offset >= end_offset(image, id);
-            // New records may have taken these offsets meanwhile. One partition stands for all, because a segment can
-            // have thousands.
-            if !is_new && !is_compared && has_original_batches(image, id, page.base_offset) {
-                is_compared = true;
-                is_new = differs_from_log(segments, image, object, id, page).await?;
-            }
-            if is_new {
-                let (name, index) = (&topic.name, id.1);
-                return Err(JobError::UnusualOrphans(format!(
-                    "segment {object} has records of {name}-{index} that the metadata lacks"
-                )));
-            }
         }
-        if existing > ORPHANS_MAX || of_unknown_topics.len() > OF_UNKNOWN_TOPICS_MAX {
+        if existing > ORPHANS_MAX {
             let cause = format!("the metadata lacks {} segments, more than crashes leave", orphans.len());
             return Err(JobError::UnusualOrphans(cause));
         }
     }
     Ok(())
+}
+
+struct Check<'a> {
+    segments: &'a SegmentStore,
+    image: &'a Image,
+    /// The log's segments that are known to exist.
+    present: HashSet<ObjectId>,
+}
+
+impl Check<'_> {
+    /// Why the orphan may be the only copy of a record.
+    async fn objection(&mut self, orphan: ObjectId) -> Result<Option<String>, SegmentError> {
+        let Check { segments, image, .. } = *self;
+        let footer = match segments.index(orphan).await {
+            Err(SegmentError::Damaged { .. }) => {
+                let size_bytes = segments.get(&SegmentStore::segment_key(orphan)).await?.len();
+                return Ok((size_bytes >= BATCH_BYTES_MIN).then(|| "has an unreadable footer".to_owned()));
+            }
+            footer => footer?,
+        };
+        let mut partitions = Vec::from_iter(footer.iter());
+        partitions.sort_by_key(|(id, _)| **id);
+        let mut is_compared = false;
+        for (&id, pages) in partitions {
+            let Some((first, last)) = pages.first().zip(pages.last()) else { continue };
+            let Some(topic) = image.topic_by_id(id.0) else {
+                if image.purged_topics.contains(&id.0) {
+                    continue;
+                }
+                return Ok(Some(format!("has records of the unknown topic {}", id.0)));
+            };
+            let mut is_new = last.last_offset >= end_offset(image, id);
+            if !is_new {
+                self.require_log(id, first.base_offset, last.last_offset).await?;
+            }
+            // New records may have taken these offsets meanwhile. One partition stands for all, because a segment can
+            // have thousands.
+            if !is_new && !is_compared && has_original_batches(image, id, last.base_offset) {
+                is_compared = true;
+                is_new = differs_from_log(segments, image, orphan, id, last).await?;
+            }
+            if is_new {
+                return Ok(Some(format!("has records of {}-{} that the metadata lacks", topic.name, id.1)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails if a segment that has these offsets is missing. The orphan may be what a later merge has made of it.
+    async fn require_log(&mut self, id: PartitionId, first: i64, last: i64) -> Result<(), SegmentError> {
+        let Some(stored) = self.image.segments(id.0, id.1) else { return Ok(()) };
+        for span in stored.spans_from(first).take_while(|span| span.base_offset() <= last) {
+            for range in self.segments.ranges_of(span).await? {
+                let overlaps = range.base_offset <= last && range.last_offset >= first;
+                if overlaps && self.present.insert(range.object) {
+                    self.segments.read_bytes(range.object, 0..1).await?;
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 fn end_offset(image: &Image, (topic_id, index): PartitionId) -> i64 {

@@ -29,6 +29,8 @@ const ATTEMPTS_MAX: usize = 8;
 const OVERLAP_MS: i64 = 3_600_000;
 /// A failed sweep is repeated only after this many times its duration, because it may have read a lot.
 const RETRY_FACTOR: u32 = 10;
+/// Only a second failure is reported, because records may just have been waiting for their upload.
+const STOPPED_RETRY: Duration = Duration::from_secs(310);
 
 pub(crate) struct Sweeper {
     shared: Arc<Shared>,
@@ -53,9 +55,12 @@ impl Sweeper {
         let result = self.sweep().await;
         let config = &self.shared.config;
         let mut wait = config.orphan_sweep_interval;
-        if result.is_err() {
-            wait =
-                wait.min(Duration::from_secs((self.shared.env.elapsed() - began).as_secs()) * RETRY_FACTOR);
+        if let Err(error) = &result {
+            let mut delay = Duration::from_secs((self.shared.env.elapsed() - began).as_secs()) * RETRY_FACTOR;
+            if matches!(error, JobError::UnusualOrphans(_)) {
+                delay = delay.max(STOPPED_RETRY);
+            }
+            wait = wait.min(delay);
         } else {
             self.sweeps += 1;
             if self.sweeps == 1 {

@@ -7,7 +7,7 @@
 //! These parts are all that is persistent; the rest of the image is derived. A flag says
 //! that the state has something that an older broker must not ignore: it stops there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -73,6 +73,8 @@ struct State {
     damage: Arc<Damage>,
     #[serde(default)]
     trash: Arc<Trash>,
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    purged_topics: Arc<VecDeque<Uuid>>,
 }
 
 /// Writes the image.
@@ -97,6 +99,7 @@ pub(super) fn encode(image: &Image) -> Bytes {
         backups: image.backups.clone(),
         damage: image.damage.clone(),
         trash: image.trash.clone(),
+        purged_topics: image.purged_topics.clone(),
         cluster: image.cluster.clone(),
     };
     // Strings, numbers and maps with string keys always have a JSON form.
@@ -169,6 +172,7 @@ pub(super) fn decode(version: u64, bytes: Bytes) -> Result<Image, Unreadable> {
         backups: state.backups,
         damage: state.damage,
         trash: state.trash,
+        purged_topics: state.purged_topics,
         cluster: state.cluster,
         next_producer_id: state.next_producer_id,
         client_quotas: Arc::new(state.client_quotas.into_iter().collect()),

@@ -1,6 +1,6 @@
 //! The metadata image: the cluster's state after replaying the log up to one entry.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -72,6 +72,8 @@ pub struct Image {
     pub backups: Arc<Backups>,
     pub damage: Arc<Damage>,
     pub trash: Arc<Trash>,
+    /// The IDs of the topics that were deleted for good most recently, which the sweep may find in orphans.
+    pub purged_topics: Arc<VecDeque<Uuid>>,
     pub(super) segments: Arc<HashMap<Uuid, Arc<TopicSegments>>>,
 }
 
@@ -281,6 +283,7 @@ impl Default for Image {
             backups: Arc::default(),
             damage: Arc::default(),
             trash: Arc::default(),
+            purged_topics: Arc::default(),
             segments: Arc::default(),
         }
     }

@@ -1,5 +1,6 @@
 //! Keeps the metadata log replayable. A broker has the whole image, so a checkpoint replaces whatever the log has lost.
 
+use bytes::Bytes;
 use towpath_env::Problem;
 use towpath_shared_log::IntegrityCheck;
 
@@ -19,27 +20,11 @@ impl LogWatch {
 
     /// Returns the damage that this call has found and ended.
     pub async fn check_and_repair(&mut self) -> Result<Option<Problem>, Problem> {
-        let Metadata { log, env, .. } = &self.metadata;
         let found = self.check.find_damage(self.metadata.image().version).await;
         let Some(damage) = found.map_err(|error| error.problem())? else { return Ok(None) };
-        let image = self.metadata.image();
-        let replayed =
-            Writer::replayed(log.reopen().await.map_err(|error| error.problem())?, env.clone()).await;
-        // An operator may have emptied the store for a restore, and overlooked this broker.
-        let is_foreign = match replayed {
-            Ok(stored) => !stored.cluster_id.is_empty() && stored.store_id != image.store_id,
-            Err(OpenError::Log(error)) if error.is_damage() => false,
-            Err(error) => return Err(error.problem()),
-        };
-        if is_foreign {
-            return Err(Problem::new(
-                "the store now has the metadata of another cluster",
-                "stop this broker",
-            ));
+        if let Some((upto, body)) = self.metadata.next_checkpoint().await? {
+            self.metadata.log.replace_history(upto, body).await.map_err(|error| error.problem())?;
         }
-        let upto = image.version;
-        let Some(body) = encode_checkpoint(image).await else { return Ok(None) };
-        log.replace_history(upto, body).await.map_err(|error| error.problem())?;
         Ok(Some(damage.problem()))
     }
 }
@@ -48,14 +33,38 @@ impl Metadata {
     /// While all brokers are stopped, nobody could replace a lost entry. With this checkpoint, no single object of the
     /// log is indispensable. A failure only leaves the log as it is.
     pub(crate) async fn checkpoint_if_stopped(&self) {
-        let image = self.image();
-        let upto = image.version;
-        if image.has_only_sealed_wals()
-            && let Some(body) = encode_checkpoint(image).await
-            && let Err(error) = self.log.compact(upto, body).await
-        {
-            tracing::warn!(%error, "cannot write a checkpoint of the stopped cluster's metadata");
+        if !self.image().has_only_sealed_wals() {
+            return;
         }
+        let written = async {
+            let Some((upto, body)) = self.next_checkpoint().await? else { return Ok(()) };
+            self.log.compact(upto, body).await.map_err(|error| error.problem())?;
+            // No process of a stopped cluster lives for the grace period after which a trim would delete them.
+            self.log.delete_older_checkpoints().await.map_err(|error| error.problem())
+        };
+        if let Err(problem) = written.await {
+            tracing::warn!("cannot write a checkpoint of the stopped cluster's metadata: {problem}");
+        }
+    }
+
+    /// The image's version and encoding; `None` while the runtime shuts down. Fails if the store has another cluster's log,
+    /// which the checkpoint would replace: an operator may have emptied the store for a restore, and overlooked this broker.
+    async fn next_checkpoint(&self) -> Result<Option<(u64, Bytes)>, Problem> {
+        let image = self.image();
+        let log = self.log.reopen().await.map_err(|error| error.problem())?;
+        match Writer::replayed(log, self.env.clone()).await {
+            Ok(stored) if stored.cluster_id.is_empty() || stored.store_id == image.store_id => {}
+            Ok(_) => {
+                return Err(Problem::new(
+                    "the store now has the metadata of another cluster",
+                    "kill this broker",
+                ));
+            }
+            Err(OpenError::Log(error)) if error.is_damage() => {}
+            Err(error) => return Err(error.problem()),
+        }
+        let upto = image.version;
+        Ok(encode_checkpoint(image).await.map(|body| (upto, body)))
     }
 }
 

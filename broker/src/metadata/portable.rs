@@ -19,6 +19,8 @@ use super::{Entry, Image, SnapshotAt, TopicImage, WalImage, checkpoint};
 pub(crate) const NO_BROKER: i32 = -1;
 /// The start of the log's first entry in a restored store. Only a broker that finds no checkpoint reads it.
 pub(super) const RESTORING: &str = "restoring ";
+/// The object that makes a prefix a destination of backups. It has the ID of the store that is backed up there.
+pub(crate) const DESTINATION_MARKER: &str = "backup-of";
 /// These are more than the original cluster can have used since the backup.
 const LEADER_EPOCHS_SKIPPED: i32 = 100_000;
 const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;

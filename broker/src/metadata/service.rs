@@ -64,6 +64,7 @@ pub enum OpenError {
         reason: String,
     },
     Restoring,
+    HasBackups,
     /// The log is empty, but the store has this object of a cluster.
     NoMetadata {
         key: String,
@@ -82,6 +83,10 @@ impl OpenError {
                  from a backup with `towpath broker restore`",
                 )
             }
+            OpenError::HasBackups => Problem::new(
+                "this is a destination of backups, and not a store",
+                "run `towpath broker restore` with this URL as --from, and start the broker on its --store",
+            ),
             OpenError::NoMetadata { key } => Problem::new(
                 format!("this store has objects of a cluster, such as {key}, but no metadata"),
                 "copy or restore its folder `metadata` too; without that folder, restore a backup or start a new \
@@ -145,7 +150,7 @@ impl Metadata {
         if metadata.image().cluster_id.is_empty() {
             return Err(Problem::new(
                 "this store contains no broker metadata",
-                "pass the URL that the broker was started with (--store)",
+                "pass the URL that the broker was started with (--store); in a copy, check the folder `metadata`",
             ));
         }
         Ok(metadata)

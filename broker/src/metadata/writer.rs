@@ -12,7 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::OptionFuture;
-use object_store::ObjectStore;
+use object_store::{ObjectStore, ObjectStoreExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 use towpath_env::Env;
@@ -22,7 +22,7 @@ use super::checkpoint;
 use super::entry::codec::{decode_slot, encode_group, encode_slot};
 use super::entry::{ClusterCreated, Entry, FormatRaised, Rejection};
 use super::image::Image;
-use super::portable::{NO_BROKER, RESTORING};
+use super::portable::{DESTINATION_MARKER, NO_BROKER, RESTORING};
 use super::service::{OpenError, ProposeError, Published};
 use crate::jobs::{Job, JobHealth};
 
@@ -89,6 +89,9 @@ impl Writer {
         let mut writer = Writer::at_the_end(log, env, node_id, published).await?;
         writer.log.check_no_hole(writer.image.version).await?;
         while writer.image.cluster_id.is_empty() && node_id != NO_BROKER {
+            if store.head(&DESTINATION_MARKER.into()).await.is_ok() {
+                return Err(OpenError::HasBackups);
+            }
             if let Some(key) = object_of_a_cluster(store).await? {
                 // Another broker may have created the cluster since the replay.
                 writer.catch_up().await?;
@@ -269,13 +272,16 @@ impl Writer {
         match result {
             Ok(()) => Ok(self.image.version != before),
             Err(OpenError::Log(error)) => Err(error),
-            Err(OpenError::Unreadable { .. } | OpenError::Restoring | OpenError::NoMetadata { .. }) => {
-                Err(LogError::Corrupt {
-                    index: self.image.version,
-                    path: self.log.prefix().to_owned(),
-                    reason: "it cannot be decoded: a newer version may have written it",
-                })
-            }
+            Err(
+                OpenError::Unreadable { .. }
+                | OpenError::Restoring
+                | OpenError::HasBackups
+                | OpenError::NoMetadata { .. },
+            ) => Err(LogError::Corrupt {
+                index: self.image.version,
+                path: self.log.prefix().to_owned(),
+                reason: "it cannot be decoded: a newer version may have written it",
+            }),
         }
     }
 

@@ -3,6 +3,7 @@
 pub mod audit;
 pub mod backup;
 mod connection;
+mod destinations;
 pub mod restore;
 pub mod status;
 mod stores;

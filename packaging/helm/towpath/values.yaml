@@ -42,7 +42,8 @@ backup:
   # A prefix in another bucket. Setting it creates a CronJob.
   to: ""
   schedule: "0 * * * *"
-  keep: 7d
+  # For example 90d. If empty, the destination keeps its period, which is 7d at first.
+  keep: ""
   # Added to `env`. TOWPATH_BACKUP_NAME overrides the variable NAME for the destination.
   env: []
   resources:

@@ -43,6 +43,23 @@ impl SharedLog {
         self.trim(earlier.max().unwrap_or(0)).await
     }
 
+    /// Deletes the checkpoints below the trim boundary at once, which no reader may use any more. A trim waits for the
+    /// grace period instead, so that a plain copy of a store in use finds the checkpoint that it has listed.
+    pub async fn delete_older_checkpoints(&self) -> Result<(), LogError> {
+        let boundary = self.read_boundary().await?;
+        let checkpoints = self.numbers_under("checkpoint").await?;
+        let older = &checkpoints[..checkpoints.len().saturating_sub(CHECKPOINTS_KEPT)];
+        for path in
+            older.iter().filter(|upto| **upto < boundary).map(|upto| self.numbered("checkpoint", *upto))
+        {
+            match self.with_retries(|| self.request("delete", &path, self.inner.store.delete(&path))).await {
+                Err(LogError::Store { source: ObjectError::NotFound { .. }, .. }) => {}
+                deleted => deleted?,
+            }
+        }
+        Ok(())
+    }
+
     /// Writes a checkpoint in the place of damaged entries, and trims all of them. A reader that lags would otherwise
     /// take a missing entry for the end of the log.
     pub async fn replace_history(&self, upto: u64, body: Bytes) -> Result<(), LogError> {

@@ -8,6 +8,7 @@ use towpath_wire::private::BackupDestination;
 use uuid::Uuid;
 
 use super::Rejection;
+use super::trash_changed::Use;
 use crate::metadata::{Image, IndexObject, ObjectId};
 
 /// About 150 KB of a checkpoint. `erasure check` must know every destination, so none is ever dropped.
@@ -28,6 +29,9 @@ pub struct Backups {
     /// The restored topics that some broker may not serve yet.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed_topics: BTreeSet<Uuid>,
+    /// Of the same topics. Only these times show to which topic an offset of version 0.6 belongs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub uses_before_restore: BTreeMap<Uuid, Use>,
     /// By the URL of the destination, since its last complete backup.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failed: BTreeMap<String, FailedBackups>,
@@ -82,6 +86,9 @@ pub struct KeptBackups {
     pub newest_ms: Option<i64>,
     /// The destination is on the disk of the store.
     pub shares_disk: bool,
+    /// An operator has stated that no further backup goes there.
+    #[serde(default)]
+    pub is_retired: bool,
 }
 
 impl Backups {
@@ -118,9 +125,11 @@ impl Backups {
         let origin = self.origin.as_ref().filter(|_| self.age_ms(now_ms).is_none());
         let mut destinations = Vec::new();
         for url in BTreeSet::from_iter(self.kept.keys().chain(self.failed.keys())) {
-            let own_ms = self.kept.get(url).and_then(|kept| kept.newest_ms);
-            let inherited_ms =
-                origin.filter(|origin| origin.destination == *url).map(|origin| origin.began_ms);
+            let kept = self.kept.get(url).filter(|kept| !kept.is_retired);
+            let own_ms = kept.and_then(|kept| kept.newest_ms);
+            let inherited_ms = origin
+                .filter(|origin| origin.destination == *url && kept.is_some())
+                .map(|origin| origin.began_ms);
             let failed = self.failed.get(url).filter(|failed| match own_ms {
                 Some(newest_ms) => failed.last_ms > newest_ms,
                 None => failed.may_be_scheduled(now_ms),
@@ -128,7 +137,9 @@ impl Backups {
             let age_ms = own_ms.or(inherited_ms).map(elapsed);
             let failing_ms = failed.map(|failed| elapsed(failed.first_ms));
             if age_ms.is_some() || failing_ms.is_some() {
-                destinations.push(BackupDestination { url: url.clone(), age_ms, failing_ms });
+                let is_inherited =
+                    self.origin.as_ref().is_some_and(|origin| origin.destination == *url) && own_ms.is_none();
+                destinations.push(BackupDestination { url: url.clone(), age_ms, failing_ms, is_inherited });
             }
         }
         destinations
@@ -274,8 +285,12 @@ mod tests {
     fn a_destination_beyond_the_limit_is_rejected_and_none_is_dropped() {
         let mut image = Image::default();
         let mut back_up = |number: usize| {
-            let finished =
-                BackupStep::Finished(KeptBackups { oldest_ms: 1, newest_ms: Some(1), shares_disk: false });
+            let finished = BackupStep::Finished(KeptBackups {
+                oldest_ms: 1,
+                newest_ms: Some(1),
+                shares_disk: false,
+                is_retired: false,
+            });
             [BackupStep::Begun, finished].into_iter().try_for_each(|step| {
                 BackupChanged::new(&number.to_string(), Uuid::nil(), step).apply(&mut image)
             })

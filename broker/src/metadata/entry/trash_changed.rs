@@ -20,10 +20,22 @@ pub struct TrashedTopic {
     pub deleted_ms: i64,
     /// When the previous topic of this name was deleted, or 0.
     pub previous_deleted_ms: i64,
+    /// Replaces the two times above for a topic that was restored and deleted again before a broker had served it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    earlier_use: Option<Use>,
     /// The size of the cluster before the deletion.
     pub cluster_partitions: usize,
     /// Above the epochs of the later topics of this name. See `Image::remember_deleted`.
     leader_epoch_min: i32,
+}
+
+/// The times after which, and until which, clients could commit offsets for a topic.
+pub type Use = (i64, i64);
+
+impl TrashedTopic {
+    pub fn last_use(&self) -> Use {
+        self.earlier_use.unwrap_or((self.previous_deleted_ms, self.deleted_ms))
+    }
 }
 
 impl Trash {
@@ -70,6 +82,7 @@ impl TrashChanged {
         let TrashChanged { topic_id: id, deleted_ms, step } = *self;
         if step == TrashStep::Confirmed {
             Arc::make_mut(&mut image.backups).unconfirmed_topics.remove(&id);
+            Arc::make_mut(&mut image.backups).uses_before_restore.remove(&id);
             return Ok(());
         }
         let topic = image.topic_by_id(id).cloned().ok_or(Rejection::UnknownTopic(id))?;
@@ -78,12 +91,14 @@ impl TrashChanged {
             (TrashStep::Deleted, None) => {
                 let cluster_partitions = image.topics_by_name.values().map(|it| it.partitions.len()).sum();
                 image.release_name(&topic);
+                let earlier_use = image.backups.uses_before_restore.get(&id).copied();
                 let named = Arc::make_mut(&mut image.trash).0.entry(topic.name.clone()).or_default();
                 let previous_deleted_ms = named.last().map_or(0, |previous| previous.deleted_ms);
                 named.push(TrashedTopic {
                     id,
                     deleted_ms,
                     previous_deleted_ms,
+                    earlier_use,
                     cluster_partitions,
                     leader_epoch_min: 0,
                 });
@@ -93,6 +108,7 @@ impl TrashChanged {
             (TrashStep::Restored, Some(trashed)) => {
                 image.check_name_is_free(&topic.name)?;
                 Arc::make_mut(&mut image.backups).unconfirmed_topics.insert(id);
+                Arc::make_mut(&mut image.backups).uses_before_restore.insert(id, trashed.last_use());
                 Arc::make_mut(&mut image.trash).remove(&topic);
                 image.change_topic(id, |topic| {
                     for partition in &mut topic.partitions {

@@ -126,21 +126,26 @@ pub fn expiry_pause(store: &StoreStatus) -> Option<String> {
     ))
 }
 
-fn backup_finding(BackupDestination { url, age_ms, failing_ms }: &BackupDestination) -> Option<Problem> {
+fn backup_finding(destination: &BackupDestination) -> Option<Problem> {
+    let BackupDestination { url, age_ms, failing_ms, is_inherited } = destination;
     let message = match (failing_ms, age_ms) {
         (Some(failing_ms), _) => {
-            format!("no backup to {url} has succeeded for {}", format_rounded(*failing_ms))
+            format!("the backups to {url} have been failing for {}", format_rounded(*failing_ms))
         }
         (None, Some(age_ms)) if *age_ms > BACKUP_AGE_MAX_MS => {
             format!("the last backup in {url} is {} old", format_rounded(*age_ms))
         }
         _ => return None,
     };
-    let fix = format!(
-        "run `towpath broker backup --store URL --to {}`, and check its schedule; if you have deleted that destination, \
-         add --forget",
-        shell_word(url)
-    );
+    let fix = if *is_inherited {
+        "this cluster was restored from there, so give `towpath broker backup` and its schedule a new destination".to_owned()
+    } else {
+        format!(
+            "run `towpath broker backup --store URL --to {}`, and check its schedule; if you no longer use that \
+             destination, add --forget",
+            shell_word(url)
+        )
+    };
     Some(Problem::new(message, fix))
 }
 

@@ -3,6 +3,7 @@
 //! One service writes it at a time. Each entry goes into the slot that this service expects to be next; a
 //! taken slot means that another service has opened the journal, and this one stops permanently.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -47,6 +48,8 @@ struct Inner {
     env: Env,
     /// Nonce of this service process; every entry carries its writer's.
     instance: String,
+    /// The nonces of the earlier processes that have written this journal.
+    predecessors: HashSet<String>,
     /// The value of `next` when this process opened the journal.
     opened_index: u64,
     /// The journal's state, including the decisions that are not yet written to the store.
@@ -90,10 +93,11 @@ impl Journal {
 
     /// The journal that `replay` has claimed.
     pub(super) fn of(replay: Replay) -> Journal {
-        let Replay { log, env, instance, next, recorded, .. } = replay;
+        let Replay { log, env, instance, next, recorded, writers, .. } = replay;
         let inner = Inner {
             log,
             instance,
+            predecessors: writers,
             opened_index: next,
             recorded: RwLock::new(recorded),
             undelivered: Default::default(),
@@ -324,8 +328,9 @@ impl Journal {
         let Some(damage) = check.find_damage(self.end()).await? else { return Ok(None) };
         // An operator may have emptied the store and started another service on it.
         match Replay::of_log(self.inner.log.reopen().await?, self.inner.env.clone()).await {
-            Ok(replay)
-                if replay.owner.as_ref().is_some_and(|owner| owner.instance != self.inner.instance) =>
+            Ok(Replay { owner: Some(owner), .. })
+                if owner.instance != self.inner.instance
+                    && !self.inner.predecessors.contains(&owner.instance) =>
             {
                 return Err(LinkerError::refused(
                     "the store has the journal of another service",
@@ -519,10 +524,9 @@ mod tests {
             store.delete(&format!("{PREFIX}/{index:020}").into()).await.unwrap();
         }
         Journal::open(store.clone(), Env::seeded(2, 0), "two").await.unwrap();
+        overlooked.append(linked("carts")).await.unwrap();
         assert!(overlooked.repair(&mut overlooked.integrity_check()).await.is_err());
-        assert!(
-            Journal::open_for_reading(store, Env::seeded(3, 0)).await.unwrap().recorded().families.is_empty()
-        );
+        assert!(store.head(&format!("{PREFIX}/checkpoint/{:020}", 3).into()).await.is_err());
     }
 
     /// A single entry gets its own journal slot, as in version 0.1.0.

@@ -1,5 +1,6 @@
 //! Reads the journal up to its end, where a service can take it over.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use object_store::ObjectStore;
@@ -21,6 +22,8 @@ pub(super) struct Replay {
     pub(super) recorded: Recorded,
     /// The writer of the last entry that was read. `None` if the journal is empty or ends with a checkpoint.
     pub(super) owner: Option<Owner>,
+    /// The nonces of all processes whose entries were read.
+    pub(super) writers: HashSet<String>,
 }
 
 /// The current or a former owner of the journal.
@@ -40,15 +43,25 @@ impl Replay {
     /// # Errors
     /// The store fails, or an entry cannot be parsed.
     pub(super) async fn open(store: Arc<dyn ObjectStore>, env: Env) -> Result<Replay, LinkerError> {
-        Replay::of_log(SharedLog::open(store, PREFIX, env.clone()).await?, env).await
+        let replay = Replay::of_log(SharedLog::open(store, PREFIX, env.clone()).await?, env).await?;
+        replay.log.check_no_hole(replay.next).await?;
+        Ok(replay)
     }
 
+    /// Reads up to the first missing entry.
     pub(super) async fn of_log(log: SharedLog, env: Env) -> Result<Replay, LinkerError> {
         let instance = env.uuid().to_string();
-        let mut replay = Replay { log, env, instance, next: 0, recorded: Recorded::default(), owner: None };
+        let mut replay = Replay {
+            log,
+            env,
+            instance,
+            next: 0,
+            recorded: Recorded::default(),
+            owner: None,
+            writers: HashSet::new(),
+        };
         replay.load_checkpoint().await?;
         replay.catch_up().await?;
-        replay.log.check_no_hole(replay.next).await?;
         Ok(replay)
     }
 
@@ -99,6 +112,9 @@ impl Replay {
     }
 
     fn apply(&mut self, Stamped { by, entry }: Stamped) {
+        if !self.writers.contains(&by) {
+            self.writers.insert(by.clone());
+        }
         match &entry {
             Entry::Opened { who, renews_lease, .. } => {
                 self.owner = Some(Owner { instance: by, who: who.clone(), renews_lease: *renews_lease });

@@ -12,6 +12,7 @@ use towpath_broker::audit::{Audit, AuditError, Finding, FindingKind, Options, ac
 use towpath_env::Env;
 use towpath_linker_base::cluster::brokers::offsets_text;
 
+use super::destinations::{self, Destinations};
 use super::status::dead_bytes_text;
 use super::stores;
 use crate::failure::{ExitResult, Failure};
@@ -53,7 +54,7 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     stores::require_existing(&arguments.store)?;
     let audited = match audit_store(&arguments).await {
         Ok(audited) => audited,
-        Err(failure) => match backups::open_destination(&arguments.store).await {
+        Err(failure) => match destinations::open(&arguments.store).await {
             Some(destination) => return backups::run(&destination, &arguments, output).await,
             None => return Err(failure),
         },
@@ -74,19 +75,19 @@ async fn audit_store(arguments: &Arguments) -> Result<Audit, Failure> {
             Failure::new(kind, error.problem(), exit::FAILED)
         });
     }
-    let mut destinations = Vec::new();
-    if let Some(url) = &arguments.repair_from {
-        stores::require_existing(url)?;
-        destinations.push(stores::open_backups(url).await?);
-    }
-    let mut unreachable = Vec::new();
-    for url in towpath_broker::backup::destinations(&store).await.map_err(stores::failed)? {
-        if Some(&url) != arguments.repair_from.as_ref() {
-            match backups::open_destination(&url).await {
-                Some(destination) => destinations.push(destination),
-                None => unreachable.push(format!("{url}, which cannot be read or has no backups")),
-            }
-        }
+    let named = arguments.repair_from.as_deref();
+    let Destinations { opened: destinations, unreadable } = Destinations::open(&store, named).await?;
+    // With --repair-from, the previous audit has named the other destinations that it could not search.
+    let blocking = unreadable.iter().find(|url| named.is_none_or(|named| named == *url));
+    if let Some(url) = blocking.filter(|_| arguments.accept_loss.is_some_and(|count| count > 0)) {
+        return Err(Failure::caller(
+            format!("this store has backups in {url}, but they cannot be found, so no offset was given up"),
+            format!(
+                "mount that destination or correct its credentials; if it is lost, run `towpath broker backup --store {} \
+                 --to {url} --forget`",
+                store.url
+            ),
+        ));
     }
     let audited = match arguments.accept_loss {
         Some(count) => accept_loss(&store, &destinations, count, options).await,
@@ -94,7 +95,9 @@ async fn audit_store(arguments: &Arguments) -> Result<Audit, Failure> {
     };
     let mut audited = audited.map_err(stores::failed)?;
     if audited.lost_offsets > 0 {
-        audited.unsearched.extend(unreachable);
+        audited
+            .unsearched
+            .extend(unreadable.iter().map(|url| format!("{url}, where no backup can be found")));
     }
     Ok(audited)
 }

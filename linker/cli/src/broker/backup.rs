@@ -32,7 +32,8 @@ pub struct Arguments {
     /// Delete the backups that are older than this, now and in later runs [default: as before at this destination, or 7d]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     keep: Option<u64>,
-    /// Make no backup, but record that you have deleted those at --to, so that `erasure check` no longer waits for them
+    /// Make no backup, but record that you no longer use --to, which ends its alerts; once you have deleted its backups,
+    /// `erasure check` no longer waits for them
     #[arg(long, conflicts_with = "keep")]
     forget: bool,
     /// Print one JSON document instead of text

@@ -10,6 +10,7 @@ use towpath_broker::backup::{Expiring, Progress, Restored, find_backup, restore}
 use towpath_env::Problem;
 use towpath_plans::model::{format_count, format_size};
 
+use super::destinations::Destinations;
 use super::stores::{self, parse_url};
 use crate::failure::ExitResult;
 use crate::output::{Output, note};
@@ -59,9 +60,13 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let mut restored = stores::with_progress(restoring, observed, &waiting).await.map_err(stores::failed)?;
     if !restored.damaged.is_empty() {
         note("the backup is damaged; rebuilding its index, and searching the other backups");
-    }
-    if let Err(problem) = repair_restored(&store, &from, &mut restored).await {
-        note(&sanitized(&format!("the repair has failed: {}", problem.message)));
+        let repaired = async {
+            let destinations = Destinations::open(&store, Some(&from.url)).await?.opened;
+            repair_restored(&store, &destinations, &mut restored).await.map_err(stores::failed)
+        };
+        if let Err(failure) = repaired.await {
+            note(&sanitized(&format!("the repair has failed: {}", failure.problem.message)));
+        }
     }
     output.result(&text_of(&restored, &store.url, &from.url), &restored)?;
     Ok(if restored.damaged.is_empty() { exit::DONE } else { exit::DIFFERENCES })
@@ -106,7 +111,7 @@ fn text_of(restored: &Restored, store: &str, from: &str) -> String {
     }));
     problems.extend(files.first().map(|first| {
         Problem::new(
-            format!("the linking service's data lacks {}, such as {first}", format_count(files.len(), "object")),
+            format!("the backup lacks {}, such as {first}, so any data of the linking service is incomplete", format_count(files.len(), "object")),
             "copy that data from the original store, or restore another backup with --backup; no record depends on it",
         )
     }));

@@ -1,5 +1,5 @@
 {{- /* `helm upgrade --reuse-values` does not take the defaults from values.yaml. */}}
-{{- $backup := mergeOverwrite (dict "schedule" "0 * * * *" "keep" "7d") (.Values.backup | default dict) }}
+{{- $backup := mergeOverwrite (dict "schedule" "0 * * * *") (.Values.backup | default dict) }}
 {{- if $backup.to }}
 {{- if not (regexMatch "^(s3|gs|az)://." $backup.to) }}
 {{- fail "a backup in a folder would be lost with its pod; fix: set backup.to to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" }}
@@ -38,7 +38,9 @@ spec:
                 - backup
                 - --store={{ .Values.brokers.config.store | default .Values.store }}
                 - --to={{ $backup.to }}
-                - --keep={{ $backup.keep }}
+                {{- with $backup.keep }}
+                - --keep={{ . }}
+                {{- end }}
               env: {{ concat (.Values.env | default list) ($backup.env | default list) | default list | toJson }}
               envFrom: {{ toJson .Values.envFrom }}
               resources: {{ $backup.resources | default dict | toJson }}

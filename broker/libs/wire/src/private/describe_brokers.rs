@@ -70,6 +70,8 @@ pub struct BackupDestination {
     pub age_ms: Option<u64>,
     /// For how long all of its backups have failed, or have been partial.
     pub failing_ms: Option<u64>,
+    /// The cluster was restored from this destination, which belongs to the original store.
+    pub is_inherited: bool,
 }
 
 /// Offsets whose segment or index object is missing or corrupt.

@@ -9,11 +9,11 @@ use towpath_shared_log::fault::{Faults, FaultyStore};
 use towpath_wire::batch::BatchBuilder;
 
 use super::backup_workload::{Backups, create_keeping, location};
-use super::backups::{assert_has, get, keys, produce, put};
+use super::backups::{assert_has, corrupt, get, keys, produce, put, remove};
 use super::damage::start;
 use super::deleted_topics;
 use super::world::{World, ms};
-use crate::backup::{Created, Location};
+use crate::backup::{Created, Location, forget};
 
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
@@ -148,11 +148,54 @@ fn a_full_destination_gives_up_its_expired_backups_but_never_the_last_one() {
     let full = Command { quota_bytes: Some(hourly.size_bytes()), ..hourly };
     assert!(full.run(&mut world).unwrap_err().fix().unwrap().contains("--keep"));
     assert_eq!(keys(&full.backups.objects, "backups").len(), 4);
-    assert_eq!(full.keeping(HOUR).run(&mut world).unwrap().kept.len(), 1);
+    let shortened = full.keeping(HOUR).run(&mut world).unwrap();
+    assert_eq!((shortened.kept.len(), shortened.expired), (1, 4));
     produce(&mut world, 4..5);
     world.skip(DAY);
     Command { quota_bytes: Some(0), ..full.clone() }.run(&mut world).unwrap_err();
     assert_has(&mut full.backups.restore(&mut world, "", 1), 0..4);
+}
+
+#[test]
+fn a_full_destination_keeps_an_older_backup_if_the_newest_one_cannot_be_restored() {
+    let (mut world, daily) = (start(|_| {}), Command::to("s3://vault"));
+    let mut names = Vec::new();
+    for value in 0..3 {
+        produce(&mut world, value..value + 1);
+        names.push(daily.run(&mut world).unwrap().backup.name);
+        world.skip(DAY);
+    }
+    for folder in ["checkpoints", "spares/checkpoints"] {
+        corrupt(&daily.backups.objects, &format!("{folder}/{}", names[2]));
+    }
+    let error = Command { quota_bytes: Some(0), ..daily.keeping(HOUR) }.run(&mut world).unwrap_err();
+    assert!(error.message.ends_with("to make room: 1"), "{error}");
+    assert_has(&mut daily.backups.restore(&mut world, &names[1], 1), 0..2);
+}
+
+#[test]
+fn a_backup_that_version_0_6_has_expired_does_not_return_from_its_spares() {
+    let (mut world, command) = (start(|_| {}), Command::to("s3://vault"));
+    let name = command.run(&mut world).unwrap().backup.name;
+    for folder in ["backups", "checkpoints", "contents"] {
+        remove(&command.backups.objects, &format!("{folder}/{name}"));
+    }
+    command.run(&mut world).unwrap();
+    assert_eq!(keys(&command.backups.objects, "spares").len(), 3);
+}
+
+#[test]
+fn a_forgotten_destination_raises_no_alert_while_it_still_has_backups() {
+    let (mut world, old) = (start(|_| {}), Command::to("s3://simulated"));
+    old.run(&mut world).unwrap();
+    let (now, stores) = (world.now, [world.objects.clone(), old.backups.objects.clone()]);
+    let forgotten = world.run(async move |client| {
+        let [store, destination] = stores.map(|objects| location(&client, now, objects));
+        forget(&store, &destination.url, Some(&destination)).await
+    });
+    assert!(forgotten.unwrap_err().message.contains("still has backups"));
+    world.skip(3 * DAY);
+    assert_eq!((reported(&mut world), world.image().backups.kept.len()), (vec![], 1));
 }
 
 #[test]

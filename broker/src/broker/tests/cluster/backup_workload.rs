@@ -76,7 +76,7 @@ impl Backups {
             let found = backup::find_backup(&from, &name).await?;
             let mut restored =
                 backup::restore(&from, found, &store, Some(&original), watch::Sender::default()).await?;
-            repair_restored(&store, &from, &mut restored).await?;
+            repair_restored(&store, &[from], &mut restored).await?;
             Ok(restored)
         })
     }

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use object_store::memory::InMemory;
+use towpath_wire::batch::BatchBuilder;
 
 use super::backup_workload::{Backups, location};
 use super::backups::{assert_has, corrupt, get, keys, produce, put, remove};
 use super::damage::{repair, start, write};
+use super::deleted_topics;
 use super::world::{World, ms};
-use crate::backup::{Verified, verify};
+use crate::backup::{Verified, backup_key, verify};
 
 type Damage = fn(&InMemory, &str);
 
@@ -140,6 +142,25 @@ fn verified(world: &mut World, backups: &Backups, repairs: bool) -> Verified {
         let [at, store] = stores.map(|objects| location(&client, now, objects));
         verify(&at, repairs.then_some(&store), true).await.unwrap()
     })
+}
+
+#[test]
+fn damage_in_a_range_that_only_an_older_backup_needs_is_reported() {
+    let (mut world, backups) = (start(|_| {}), Backups::default());
+    world.run(async |mut client| {
+        client.create_topic("towpath-drill-1", 1, &[]).await;
+        client.produce("towpath-drill-1", 0, BatchBuilder::new(0), 7).await;
+    });
+    let key = backup_key(write(&mut world, 0..1, &[]));
+    let image = world.image();
+    let range = image.segments(image.topic("towpath-drill-1").unwrap().id, 0).unwrap().ranges()[0];
+    backups.take(&mut world).unwrap();
+    deleted_topics::delete(&mut world, "towpath-drill-1");
+    backups.take(&mut world).unwrap();
+    let mut content = get(&backups.objects, &key).to_vec();
+    content[range.position as usize + 30] ^= 1;
+    put(&backups.objects, &key, content);
+    assert_eq!(Vec::from_iter(verified(&mut world, &backups, false).backups.into_values()), [1, 0]);
 }
 
 #[test]

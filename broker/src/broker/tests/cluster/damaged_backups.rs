@@ -6,9 +6,10 @@ use object_store::memory::InMemory;
 use towpath_wire::batch::BatchBuilder;
 
 use super::backup_workload::Backups;
-use super::backups::{assert_has, corrupt, produce, remove};
+use super::backups::{assert_has, corrupt, get, keys, produce, remove};
 use super::damage::{self, start, write};
 use super::world::World;
+use crate::audit::Audit;
 use crate::backup::backup_key;
 use crate::metadata::ObjectId;
 use crate::storage::SegmentStore;
@@ -47,6 +48,34 @@ fn a_backup_has_the_segments_of_a_lost_index_object() {
     damage::delete(&world, index);
     assert_eq!(backups.take(&mut world).unwrap().damaged, [SegmentStore::segment_key(index)]);
     assert_has(&mut backups.restore(&mut world, "", 1), 0..3);
+}
+
+#[test]
+fn a_lost_segment_does_not_keep_the_index_of_the_others_from_being_rebuilt() {
+    let ((mut world, index), backups) = (sealed(), Backups::default());
+    backups.take(&mut world).unwrap();
+    let page = world.image().index_pages()[0];
+    let first = page.decode_whole(get(&backups.objects, &backup_key(index))).unwrap()[0].range.object;
+    [index, first].into_iter().for_each(|object| remove(&backups.objects, &backup_key(object)));
+    let objects = Arc::new(InMemory::new());
+    assert_eq!(backups.restore_into(&mut world, "", objects.clone()).unwrap().damaged.len(), 1);
+    world.kill(1);
+    world.objects = objects;
+    world.start_all(1..=1);
+    assert_eq!(damage::fetch(&mut world, 1), (0, vec![1, 2]));
+}
+
+#[test]
+fn a_backup_without_its_contents_keeps_its_segments_and_blocks_no_other_backup() {
+    let backups = Backups::default();
+    let (mut world, _) = backed_up_before_the_upload(&backups);
+    let name = keys(&backups.objects, "backups").remove(0).replace("backups/", "");
+    for folder in ["contents", "spares/contents"] {
+        remove(&backups.objects, &format!("{folder}/{name}"));
+    }
+    assert_eq!(backups.take(&mut world).unwrap().kept.len(), 2);
+    let restored = backups.restore_into(&mut world, &name, Arc::new(InMemory::new())).unwrap();
+    assert_eq!(restored.damaged, [format!("contents/{name}")]);
 }
 
 #[test]
@@ -89,7 +118,8 @@ fn a_restored_cluster_is_repaired_from_the_backups_of_its_ancestors_but_not_with
     damage::delete(&grandchild, inherited);
     remove(&first.objects, &backup_key(inherited));
     damage::delete(&grandchild, own);
-    let lost = damage::repair(&mut grandchild, &first).lost;
+    let Audit { lost, unsearched, .. } = damage::repair(&mut grandchild, &first);
+    assert!(unsearched[0].contains("perhaps with other records"), "{unsearched:?}");
     assert_eq!(Vec::from_iter(lost.iter().map(|gap| (gap.first_offset, gap.last_offset))), [(3, 3)]);
 }
 

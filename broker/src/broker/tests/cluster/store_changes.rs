@@ -7,10 +7,14 @@ use std::time::Duration;
 use object_store::memory::InMemory;
 use towpath_shared_log::fault::Faults;
 use towpath_wire::batch::BatchBuilder;
+use uuid::Uuid;
 
+use super::backup_workload::Backups;
 use super::backups::{assert_has, corrupt, get, keys, produce, put, remove};
-use super::damage::{start, write};
+use super::damage::{self, start, write};
+use super::deleted_topics;
 use super::world::{HEALTHY, World, ms};
+use crate::storage::{SegmentStore, StorageConfig};
 
 /// The store dates its objects by the real clock, so the sweep finds them old only after this time.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
@@ -48,22 +52,80 @@ fn no_cluster_is_created_over_the_objects_of_another() {
 
 #[test]
 fn the_sweep_stops_at_segments_that_are_newer_than_the_metadata() {
+    for newer in ["records", "records at reused offsets", "topic", "merge"] {
+        let mut world = start(|config| config.storage.delete_grace = ms(2_000));
+        world.skip(CENTURY);
+        let first = write(&mut world, 0..3, &[]);
+        world.stop(1);
+        let partial = Arc::new(world.objects.fork());
+        world.start_all(1..=1);
+        world.run(async move |mut client| {
+            client.create_topic("later", 1, &[]).await;
+            if newer != "merge" {
+                client
+                    .produce(if newer == "topic" { "later" } else { "events" }, 0, BatchBuilder::new(0), 99)
+                    .await;
+            }
+        });
+        world.stop(1);
+        let whole = std::mem::replace(&mut world.objects, partial);
+        if newer == "records at reused offsets" {
+            world.start_all(1..=1);
+            write(&mut world, 3..6, &[]);
+            world.stop(1);
+        }
+        keys(&whole, "segments").iter().for_each(|key| put(&world.objects, key, get(&whole, key)));
+        if newer == "merge" {
+            let input = SegmentStore::segment_key(first);
+            put(&world.objects, &format!("segments/{}", Uuid::from_u128(1)), get(&whole, &input));
+            remove(&world.objects, &input);
+        }
+        let segments = keys(&world.objects, "segments");
+        world.start_all(1..=1);
+        world.tick = ms(1_000);
+        world.run_for(ms(400_000));
+        assert_eq!(keys(&world.objects, "segments"), segments, "{newer}");
+        assert_eq!(world.broker(1).metadata.jobs().failing()[0].name, "sweep", "{newer}");
+    }
+}
+
+#[test]
+fn the_sweep_deletes_orphans_that_repeat_the_log_or_belong_to_a_deleted_topic() {
     let mut world = start(|config| config.storage.delete_grace = ms(2_000));
+    // A drill's topic is deleted at once.
+    world.run(async |mut client| {
+        client.create_topic("towpath-drill-1", 1, &[]).await;
+        client.produce("towpath-drill-1", 0, BatchBuilder::new(0), 7).await;
+    });
+    let committed = SegmentStore::segment_key(write(&mut world, 0..3, &[]));
+    deleted_topics::delete(&mut world, "towpath-drill-1");
+    let orphan = format!("segments/{}", Uuid::from_u128(1));
+    put(&world.objects, &orphan, get(&world.objects, &committed));
     world.skip(CENTURY);
-    write(&mut world, 0..3, &[]);
-    world.stop(1);
-    let partial = Arc::new(world.objects.fork());
-    world.start_all(1..=1);
-    write(&mut world, 3..6, &[]);
-    world.stop(1);
-    let segments = keys(&world.objects, "segments");
-    segments.iter().for_each(|key| put(&partial, key, get(&world.objects, key)));
-    world.objects = partial;
-    world.start_all(1..=1);
-    world.tick = ms(1_000);
-    world.run_for(ms(400_000));
-    assert_eq!(keys(&world.objects, "segments"), segments);
-    assert_eq!(world.broker(1).metadata.jobs().failing()[0].name, "sweep");
+    world.until("the orphan is deleted", |world| !keys(&world.objects, "segments").contains(&orphan));
+    assert_has(&mut world, 0..3);
+}
+
+#[test]
+fn the_inputs_of_a_lost_merge_are_kept_and_repair_it() {
+    let mut world = start(|config| {
+        config.storage.merge_layers_max = StorageConfig::default().merge_layers_max;
+        config.storage.segment_age_max = ms(100);
+        config.storage.delete_grace = ms(20_000);
+    });
+    let merged =
+        |world: &World| world.image().objects.iter().find(|(_, row)| row.generation > 0).map(|(id, _)| *id);
+    for value in 0..6 {
+        produce(&mut world, value..value + 1);
+        world.run_for(ms(500));
+    }
+    world.until("the merge", |world| merged(world).is_some());
+    damage::delete(&world, merged(&world).unwrap());
+    damage::restart(&mut world);
+    damage::fetch(&mut world, 0);
+    world.run_for(ms(60_000));
+    assert_eq!(damage::accept(&mut world, 0).unwrap().findings, []);
+    assert_has(&mut world, 0..6);
 }
 
 #[test]
@@ -71,7 +133,7 @@ fn the_sweep_stops_at_many_more_orphans_than_crashes_leave() {
     for (orphans, is_deleted) in [(5, true), (500, false)] {
         let mut world = start(|config| config.storage.delete_grace = ms(2_000));
         for number in 0..orphans {
-            put(&world.objects, &format!("segments/{}", uuid::Uuid::from_u128(number)), "unreadable");
+            put(&world.objects, &format!("segments/{}", Uuid::from_u128(number)), "unreadable");
         }
         world.skip(CENTURY);
         world.run_for(ms(10_000));
@@ -154,6 +216,27 @@ fn a_broker_writes_no_checkpoint_into_the_log_of_another_cluster() {
     entries.iter().for_each(|key| put(&world.objects, key, get(&other.objects, key)));
     world.run_for(CHECK_TIME);
     assert_eq!(keys(&world.objects, "metadata"), entries);
+    world.stop(1);
+    assert_eq!(keys(&world.objects, "metadata/checkpoint"), [""; 0]);
+}
+
+#[test]
+fn no_cluster_is_created_in_a_destination_of_backups() {
+    let (mut world, backups) = (start(|_| {}), Backups::default());
+    backups.take(&mut world).unwrap();
+    world.stop(1);
+    world.objects = backups.objects;
+    assert!(start_error(&mut world).contains("towpath broker restore"), "{:?}", world.exits);
+}
+
+#[test]
+fn the_backups_of_a_stopped_cluster_leave_two_checkpoints() {
+    let (mut world, backups) = (start(|_| {}), Backups::default());
+    world.stop(1);
+    for _ in 0..4 {
+        backups.take(&mut world).unwrap();
+    }
+    assert_eq!(keys(&world.objects, "metadata/checkpoint").len(), 2);
 }
 
 #[test]

@@ -1,9 +1,7 @@
 //! `towpath broker audit` for a destination of backups.
 
-use std::time::Duration;
-
 use towpath_api::exit;
-use towpath_broker::backup::{Location, Verified, has_backups, verify};
+use towpath_broker::backup::{Location, Verified, verify};
 use towpath_plans::model::format_count;
 
 use super::{Arguments, SHOWN_MAX};
@@ -11,16 +9,6 @@ use crate::broker::stores;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::rendered::sanitized;
-
-/// A destination that no longer exists must not delay a repair by the usual retries.
-const RESPONSE_MAX: Duration = Duration::from_secs(15);
-
-/// `None` unless the URL can be read, and has backups.
-pub async fn open_destination(url: &str) -> Option<Location> {
-    let destination = stores::open_if_present(url, stores::open_backups).await?;
-    let found = tokio::time::timeout(RESPONSE_MAX, has_backups(&destination)).await;
-    matches!(found, Ok(Ok(true))).then_some(destination)
-}
 
 pub async fn run(destination: &Location, arguments: &Arguments, output: &Output) -> ExitResult {
     if arguments.accept_loss.is_some() {
@@ -71,7 +59,8 @@ fn text_of(verified: &Verified, arguments: &Arguments) -> String {
         lines.push(match arguments.repair_from {
             None => format!("fix: towpath broker audit --store {at}{checksums} --repair-from {store}"),
             Some(_) => format!(
-                "{store} no longer has these objects, and the backups that need them stay damaged until they expire"
+                "{store} lacks these objects too; to give up a damaged backup before it expires, delete backups/NAME and \
+                 spares/backups/NAME"
             ),
         });
         if arguments.repair_from.is_some() && backups[newest] > 0 {
