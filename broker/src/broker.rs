@@ -39,7 +39,7 @@ use crate::forward::Forwarding;
 use crate::group::Groups;
 use crate::handover::Handover;
 use crate::metadata::entry::BrokerRegistered;
-use crate::metadata::{Entry, Metadata};
+use crate::metadata::{Entry, Metadata, log_options};
 use crate::metrics::ServerMetrics;
 use crate::partition::{Partitions, WalLocation};
 use crate::progress::with_progress;
@@ -385,10 +385,8 @@ async fn open(
         tracing::info!(reads, elapsed_s, "replaying the metadata log");
     };
     // In a cluster, all requests wait once the log has not been read for a lease.
-    let options = LogOptions {
-        first_attempt_timeout: peers.is_some().then_some(cluster::LEASE / 2),
-        ..LogOptions::default()
-    };
+    let options =
+        LogOptions { first_attempt_timeout: peers.is_some().then_some(cluster::LEASE / 2), ..log_options() };
     let writer = store_watch::writer_name(config.node_id);
     let checked_store = CheckedStore::new(store.clone(), &store_url, &writer, Duration::ZERO, env.clone());
     let metadata = Metadata::open_with(checked_store.clone(), env.clone(), config.node_id, options);

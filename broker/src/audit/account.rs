@@ -217,6 +217,7 @@ fn classify(
             }
             (if index < boundary { TRIMMED_LOG } else { "metadata log" }, None)
         }
+        ["metadata", "spare", index] if number(index).is_some() => ("spares of the metadata log", None),
         ["metadata", "checkpoint" | "trim", upto] if number(upto).is_some() => ("metadata checkpoints", None),
         ["wal", node_id, epoch, slot] => match (node_id.parse(), epoch.parse(), number(slot)) {
             (Ok(node_id), Ok(epoch), Some(slot)) => (slot_of(image, node_id, epoch, slot), None),

@@ -143,6 +143,8 @@ impl<'a> Repair<'a> {
     }
 
     async fn audit(&mut self) -> Result<Audit, Problem> {
+        // Puts missing entries of the log back.
+        self.store.open_metadata().await?;
         let stores = Stores::new(self.store.store.clone(), open_by_url(), self.store.env.clone());
         let mut audit = audit_stores(&stores, self.options).await.map_err(|error| error.problem())?;
         audit.repaired = self.repaired.clone();

@@ -162,14 +162,16 @@ impl Copier {
             self.progress.send_modify(|progress| progress.copied_bytes += item.size_bytes);
             return Ok(Outcome::Intact);
         }
-        self.progress.send_modify(|progress| progress.total_bytes -= item.size_bytes);
-        if !is_needed {
-            return Ok(Outcome::Unneeded);
-        }
         // Most batches of a corrupt segment are usually intact.
-        if !has_copy && let Some(content) = content {
+        if is_needed
+            && !has_copy
+            && let Some(content) = content
+        {
             self.to.put_verified(&item.to_key, content).await?;
+            self.progress.send_modify(|progress| progress.copied_bytes += item.size_bytes);
+        } else {
+            self.progress.send_modify(|progress| progress.total_bytes -= item.size_bytes);
         }
-        Ok(Outcome::Damaged)
+        Ok(if is_needed { Outcome::Damaged } else { Outcome::Unneeded })
     }
 }

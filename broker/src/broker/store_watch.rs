@@ -16,8 +16,9 @@ use crate::metadata::LogWatch;
 use crate::shared::Shared;
 use crate::storage::WalError;
 
-/// Of the checks while the broker acknowledges records.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Of the checks while the broker acknowledges records. In the main store they only stop the broker sooner.
+const MAIN_STORE_INTERVAL: Duration = Duration::from_secs(30);
+const WAL_STORE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Ends all acknowledgements once a store has lost put-if-absent. [`super::Broker::failed`] then stops the broker.
 pub(super) async fn watch_put_if_absent(broker: Arc<Shared>) {
@@ -29,14 +30,15 @@ pub(super) async fn watch_put_if_absent(broker: Arc<Shared>) {
         let writer = writer_name(broker.config.node_id);
         wal_store = Some(CheckedStore::new(store, url, &writer, Duration::ZERO, broker.env.clone()));
     }
+    let interval = if wal_store.is_some() { WAL_STORE_INTERVAL } else { MAIN_STORE_INTERVAL };
     let wal_store = wal_store.as_ref().unwrap_or(&broker.checked_store);
     let checking = async {
         loop {
             let next_sequence = storage.wal.next_sequence();
-            broker.env.sleep(CHECK_INTERVAL).await;
+            broker.env.sleep(interval).await;
             if storage.wal.next_sequence() > next_sequence {
                 // The WAL itself reports an outage.
-                let _ = timeout(CHECK_INTERVAL, wal_store.check()).await;
+                let _ = timeout(interval, wal_store.check()).await;
             }
         }
     };

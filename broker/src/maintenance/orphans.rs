@@ -69,7 +69,12 @@ impl Check<'_> {
                 }
                 return Ok(Some(format!("has records of the unknown topic {}", id.0)));
             };
-            let mut is_new = last.last_offset >= end_offset(image, id);
+            let was_given_up = image.damage.accepted.iter().any(|gap| {
+                gap.partition == id
+                    && gap.first_offset <= last.last_offset
+                    && gap.last_offset >= first.base_offset
+            });
+            let mut is_new = was_given_up || last.last_offset >= end_offset(image, id);
             if !is_new {
                 self.require_log(id, first.base_offset, last.last_offset).await?;
             }
@@ -80,7 +85,7 @@ impl Check<'_> {
                 is_new = differs_from_log(segments, image, orphan, id, last).await?;
             }
             if is_new {
-                return Ok(Some(format!("has records of {}-{} that the metadata lacks", topic.name, id.1)));
+                return Ok(Some(format!("has records of {}-{} that the log lacks", topic.name, id.1)));
             }
         }
         Ok(None)
@@ -106,11 +111,10 @@ fn end_offset(image: &Image, (topic_id, index): PartitionId) -> i64 {
     image.segments(topic_id, index).and_then(|stored| stored.end()).unwrap_or(0).max(log_start)
 }
 
-/// Whether neither retention, compaction nor an accepted loss has changed the log from this offset on.
+/// Whether neither retention nor compaction has changed the log from this offset on.
 fn has_original_batches(image: &Image, id: PartitionId, offset: i64) -> bool {
     image.partition(id.0, id.1).is_some_and(|partition| offset >= partition.log_start)
         && !image.may_be_compacted(id, offset)
-        && !image.damage.accepted.iter().any(|gap| gap.partition == id && gap.last_offset >= offset)
 }
 
 /// Compares the first batch of the orphan's page with the log's batch at the same offset.

@@ -21,7 +21,14 @@ impl LogWatch {
     /// Returns the damage that this call has found and ended.
     pub async fn check_and_repair(&mut self) -> Result<Option<Problem>, Problem> {
         let found = self.check.find_damage(self.metadata.image().version).await;
-        let Some(damage) = found.map_err(|error| error.problem())? else { return Ok(None) };
+        let Some(damage) = found.map_err(|error| error.problem())? else {
+            if self.check.needs_second_checkpoint()
+                && let Some((upto, body)) = self.metadata.next_checkpoint().await?
+            {
+                self.metadata.log.compact(upto, body).await.map_err(|error| error.problem())?;
+            }
+            return Ok(None);
+        };
         if let Some((upto, body)) = self.metadata.next_checkpoint().await? {
             self.metadata.log.replace_history(upto, body).await.map_err(|error| error.problem())?;
         }

@@ -50,5 +50,6 @@ pub use links::{LinkProgress, ProducerHold, SourceProducer};
 pub use objects::{Contents, ObjectId, ObjectImage, Objects, SealedObject, Totals};
 pub use producer_id_range::PRODUCER_ID_FIRST;
 pub use segments::{PartitionSegments, SegmentRange, Span};
+pub(crate) use service::log_options;
 pub use service::{Metadata, OpenError, ProposeError};
 pub use topic_name::{InvalidTopicName, names_collide, validate_topic_name};

@@ -145,7 +145,7 @@ impl Metadata {
     /// For a command that changes the metadata beside the brokers. It creates no cluster and no checkpoint.
     /// Running brokers read its entries within five seconds.
     pub async fn open_existing(store: Arc<dyn ObjectStore>, env: Env) -> Result<Metadata, Problem> {
-        let opened = Metadata::open(store, env, super::portable::NO_BROKER).await;
+        let opened = Metadata::open_with(store, env, super::portable::NO_BROKER, log_options()).await;
         let metadata = opened.map_err(|error| error.problem())?;
         if metadata.image().cluster_id.is_empty() {
             return Err(Problem::new(
@@ -173,7 +173,7 @@ impl Metadata {
 
     /// The image at the end of the log; empty if there is no log. Writes nothing.
     pub async fn replay(store: Arc<dyn ObjectStore>, env: Env) -> Result<Arc<Image>, OpenError> {
-        let log = SharedLog::open(store, LOG_PREFIX, env.clone()).await?;
+        let log = SharedLog::open_with(store, LOG_PREFIX, env.clone(), log_options()).await?;
         Writer::replayed(log, env).await
     }
 
@@ -190,7 +190,7 @@ impl Metadata {
         store: Arc<dyn ObjectStore>,
         env: Env,
     ) -> Result<(), OpenError> {
-        let log = SharedLog::open(store, LOG_PREFIX, env.clone()).await?;
+        let log = SharedLog::open_with(store, LOG_PREFIX, env.clone(), log_options()).await?;
         let image = Writer::replayed(log.clone(), env).await?;
         log.checkpoint(image.version, super::checkpoint::encode(&image)).await?;
         Ok(log.delete_corrupt_checkpoints().await?)
@@ -318,6 +318,11 @@ impl Metadata {
         self.requests.send(make_request(reply)).await.map_err(|_| ProposeError::Closed)?;
         answer.await.map_err(|_| ProposeError::Closed)
     }
+}
+
+/// For the brokers and commands of a real store.
+pub(crate) fn log_options() -> LogOptions {
+    LogOptions { has_spares: true, ..LogOptions::default() }
 }
 
 impl Published {

@@ -87,7 +87,15 @@ impl Writer {
         published: Arc<Published>,
     ) -> Result<Writer, OpenError> {
         let mut writer = Writer::at_the_end(log, env, node_id, published).await?;
-        writer.log.check_no_hole(writer.image.version).await?;
+        loop {
+            let end = writer.image.version;
+            let (is_restored, hole) =
+                tokio::join!(writer.log.restore_entry(end), writer.log.check_no_hole(end));
+            if !is_restored? {
+                break hole?;
+            }
+            writer.catch_up().await?;
+        }
         while writer.image.cluster_id.is_empty() && node_id != NO_BROKER {
             if store.head(&DESTINATION_MARKER.into()).await.is_ok() {
                 return Err(OpenError::HasBackups);

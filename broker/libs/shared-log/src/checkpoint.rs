@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{Error as ObjectError, GetOptions, ObjectMeta, ObjectStoreExt, PutPayload};
 
-use crate::{LogError, SharedLog, entry};
+use crate::{LogError, SharedLog, entry, spares};
 
 /// Checkpoints kept: the newest, and one more in case it is damaged.
 const CHECKPOINTS_KEPT: usize = 2;
@@ -166,6 +166,11 @@ impl SharedLog {
         // period.
         let trimmed = self.entries(None).await?.into_iter().filter(|index| *index < deletable);
         paths.extend(trimmed.map(|index| self.entry_path(index)));
+        if self.inner.options.has_spares {
+            let trimmed =
+                self.numbers_under(spares::FOLDER).await?.into_iter().filter(|index| *index < deletable);
+            paths.extend(trimmed.map(|index| self.numbered(spares::FOLDER, index)));
+        }
         let older = checkpoints.len().saturating_sub(CHECKPOINTS_KEPT);
         let obsolete = checkpoints[..older].iter().filter(|upto| **upto < deletable);
         paths.extend(obsolete.map(|upto| self.numbered("checkpoint", *upto)));
@@ -247,7 +252,7 @@ impl SharedLog {
         .await
     }
 
-    async fn put_with_retries(&self, path: Path, bytes: Bytes) -> Result<(), LogError> {
+    pub(crate) async fn put_with_retries(&self, path: Path, bytes: Bytes) -> Result<(), LogError> {
         self.with_retries(|| {
             let put = self.inner.store.put(&path, PutPayload::from_bytes(bytes.clone()));
             self.transfer("write", &path, bytes.len() as u64, put)
@@ -256,7 +261,7 @@ impl SharedLog {
         .map(drop)
     }
 
-    fn numbered(&self, folder: &str, index: u64) -> Path {
+    pub(crate) fn numbered(&self, folder: &str, index: u64) -> Path {
         Path::from(format!("{}/{folder}/{index:020}", self.inner.prefix))
     }
 }

@@ -56,6 +56,13 @@ impl IntegrityCheck {
         }
     }
 
+    /// Whether the last check has found a checkpoint whose loss no earlier one could make up for, and newer entries.
+    /// That follows a restore, or [`SharedLog::replace_history`].
+    pub fn needs_second_checkpoint(&self) -> bool {
+        let boundary = self.log.inner.known.lock().boundary;
+        boundary > 0 && self.verified_entries.contains_key(&boundary)
+    }
+
     async fn verify(&mut self, end: u64) -> Result<(), LogError> {
         let log = &self.log;
         let boundary = log.inner.known.lock().boundary;

@@ -27,6 +27,7 @@ mod queue;
 mod read;
 #[cfg(test)]
 mod simulation;
+mod spares;
 mod tail;
 
 pub use checked_store::{CHECK_FOLDER, CheckedStore};

@@ -100,6 +100,8 @@ pub struct LogOptions {
     pub retry_total: Duration,
     /// The grace period: trimmed entries are deleted no sooner than this after the boundary passed them.
     pub trim_grace: Duration,
+    /// Whether each entry gets a second copy, which costs a second put.
+    pub has_spares: bool,
 }
 
 impl Default for LogOptions {
@@ -111,6 +113,7 @@ impl Default for LogOptions {
             first_attempt_timeout: None,
             retry_total: Duration::from_secs(30),
             trim_grace: Duration::from_secs(600),
+            has_spares: false,
         }
     }
 }
@@ -205,7 +208,7 @@ impl SharedLog {
                 }
             };
             match created {
-                Ok(()) => return self.confirm(index, nonce, in_doubt).await,
+                Ok(()) => return self.confirm(index, nonce, body, in_doubt).await,
                 Err(error) if !in_doubt && is_refusal(&error) => return Err(error),
                 // "Already exists" too: the store's client retries by itself, and may collide with its first
                 // attempt.
@@ -213,13 +216,18 @@ impl SharedLog {
             }
             match self.get_entry_once(index).await {
                 Ok(Some(stored)) if stored.nonce == nonce => {
-                    return self.confirm(index, nonce, in_doubt).await;
+                    return self.confirm(index, nonce, body, in_doubt).await;
                 }
                 Ok(Some(_)) => {
                     self.learn_end(index + 1);
                     return Ok(Slot::Theirs);
                 }
-                Err(error @ LogError::Corrupt { .. }) => return Err(error),
+                Err(error @ LogError::Corrupt { .. }) => {
+                    return match self.read_spare(index).await? {
+                        Some(_) => Ok(Slot::Theirs),
+                        None => Err(error),
+                    };
+                }
                 Ok(None) | Err(_) => {}
             }
             match delays.next_delay() {
@@ -231,19 +239,20 @@ impl SharedLog {
 
     /// A created slot counts unless it is trimmed. If an earlier put of the same entry is in doubt, that one
     /// may have counted, been read and been trimmed since: then the outcome is unknown.
-    async fn confirm(&self, index: u64, nonce: Uuid, in_doubt: bool) -> Result<Slot, LogError> {
+    async fn confirm(&self, index: u64, nonce: Uuid, body: Bytes, in_doubt: bool) -> Result<Slot, LogError> {
         let unknown = || LogError::Unknown { index, path: self.entry_path(index).to_string() };
         // The entry is written: if the boundary cannot be read, the outcome is unknown.
         let boundary = self.proved_boundary(index).await.map_err(|_| unknown())?;
         if boundary <= index {
             self.learn_end(index + 1);
             self.remember(index, nonce);
+            self.write_spare(index, body);
             return Ok(Slot::Mine);
         }
         if in_doubt { Err(unknown()) } else { Ok(Slot::Trimmed) }
     }
 
-    async fn create(&self, path: &Path, body: &Bytes) -> Result<(), LogError> {
+    pub(crate) async fn create(&self, path: &Path, body: &Bytes) -> Result<(), LogError> {
         let payload = PutPayload::from_bytes(body.clone());
         let put = self.inner.store.put_opts(path, payload, PutMode::Create.into());
         self.transfer("create", path, body.len() as u64, put).await.map(drop)

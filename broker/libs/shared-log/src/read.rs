@@ -44,7 +44,7 @@ impl SharedLog {
         let mut width = (self.known_end().saturating_sub(index)).clamp(1, READS_IN_FLIGHT);
         'all: while entries.len() < READ_ENTRIES_MAX && bytes < READ_BYTES_MAX {
             let mut window = futures::stream::iter(next..next + width)
-                .map(|index| self.get_entry(index))
+                .map(|index| self.get_entry_or_spare(index))
                 .buffered(width as usize);
             while let Some(stored) = window.try_next().await? {
                 let Some(stored) = stored else { break 'all };
@@ -201,6 +201,17 @@ impl SharedLog {
 
     pub(crate) async fn list_under(&self, folder: &str) -> Result<Listing, LogError> {
         self.list(&Path::from(format!("{}/{folder}", self.inner.prefix)), None).await
+    }
+
+    async fn get_entry_or_spare(&self, index: u64) -> Result<Option<Stored>, LogError> {
+        match self.get_entry(index).await {
+            Err(error @ LogError::Corrupt { .. }) => {
+                let Some(spare) = self.read_spare(index).await? else { return Err(error) };
+                tracing::warn!(%error, "the entry is corrupt; reading its spare");
+                Ok(Some(spare))
+            }
+            read => read,
+        }
     }
 
     pub(crate) async fn get_entry(&self, index: u64) -> Result<Option<Stored>, LogError> {

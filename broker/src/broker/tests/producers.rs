@@ -102,7 +102,7 @@ async fn a_budget_does_not_throttle_a_producer_at_its_in_flight_limit() {
 #[tokio::test(start_paused = true)]
 async fn a_producer_that_keeps_up_costs_no_early_puts() {
     assert!(measure(BUDGET, JAVA, 50, 65).await.dollars_per_month <= 60);
-    assert!(measure(BUDGET, LIBRDKAFKA, 500, 20).await.dollars_per_month <= 60);
+    assert!(measure(BUDGET, LIBRDKAFKA, 200, 65).await.dollars_per_month <= 60);
 }
 
 #[tokio::test(start_paused = true)]

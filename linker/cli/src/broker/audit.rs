@@ -160,7 +160,9 @@ fn damage_text(audit: &Audit, arguments: &Arguments) -> String {
     for fix in fixes {
         let _ = write!(text, "\n\n{fix}");
     }
-    if audit.damaged_objects == 0 {
+    // Before a hole, the metadata still refers to objects that were deleted rightly.
+    if audit.damaged_objects == 0 || audit.findings.iter().any(|finding| finding.kind == FindingKind::LogHole)
+    {
         return text;
     }
     let count = audit.lost_offsets;
@@ -195,11 +197,10 @@ fn fix_of(finding: &Finding, command: &str) -> Option<String> {
             "no metadata is lost, and the checkpoint can be rebuilt\n  fix: {command} --accept-loss 0"
         ))
     } else if finding.kind == FindingKind::LogHole {
-        Some(
-            "no broker can start while the metadata log has a hole\n  fix: a running broker ends this within a minute; \
-             otherwise restore the entry from a version of the bucket, or use `towpath broker restore`"
-                .to_owned(),
-        )
+        Some(format!(
+            "an entry of the metadata log is missing, so this audit is incomplete\n  fix: put it back from its spare: \
+             {command} --accept-loss 0"
+        ))
     } else if finding.kind == FindingKind::Orphan {
         Some(
             "the daily sweep deletes orphans, unless they are very many or have records that the metadata lacks\n  fix: if \

@@ -78,7 +78,15 @@ fn assert_whole(world: &mut World) {
     assert_eq!(world.run(offset), END);
 }
 
-fn damage_store(stops_first: bool, damage: Damage) {
+/// The state of the broker when the object is damaged.
+#[derive(Clone, Copy, PartialEq)]
+enum Broker {
+    Serving,
+    Stopped,
+    Crashed,
+}
+
+fn damage_store(broker: Broker, damage: Damage) {
     let (world, _) = backed_up();
     let mut all = kinds(&world, &world.objects);
     // A restore has the service's files as they were, and the service's own tests cover them.
@@ -91,7 +99,9 @@ fn damage_store(stops_first: bool, damage: Damage) {
     for (kind, position) in all.keys().flat_map(|kind| [(kind, 0), (kind, 1)]) {
         let (mut world, backups) = backed_up();
         let mut of_kind = kinds(&world, &world.objects).remove(kind).unwrap();
-        if stops_first {
+        if broker == Broker::Crashed {
+            world.kill(1);
+        } else if broker == Broker::Stopped {
             world.stop(1);
             if kind.starts_with("metadata") {
                 of_kind = keys(&world.objects, kind);
@@ -101,7 +111,7 @@ fn damage_store(stops_first: bool, damage: Damage) {
         let Some(key) = samples(&of_kind).get(position).copied() else { continue };
         let _case = Case(key);
         damage(&world.objects, key);
-        if !stops_first {
+        if broker == Broker::Serving {
             world.run_for(ms(61_000));
             world.kill(1);
         }
@@ -118,22 +128,32 @@ fn damage_store(stops_first: bool, damage: Damage) {
 
 #[test]
 fn a_serving_broker_loses_nothing_with_one_missing_object() {
-    damage_store(false, remove);
+    damage_store(Broker::Serving, remove);
 }
 
 #[test]
 fn a_serving_broker_loses_nothing_with_one_corrupt_object() {
-    damage_store(false, corrupt);
+    damage_store(Broker::Serving, corrupt);
 }
 
 #[test]
 fn a_stopped_broker_loses_nothing_with_one_missing_object() {
-    damage_store(true, remove);
+    damage_store(Broker::Stopped, remove);
 }
 
 #[test]
 fn a_stopped_broker_loses_nothing_with_one_corrupt_object() {
-    damage_store(true, corrupt);
+    damage_store(Broker::Stopped, corrupt);
+}
+
+#[test]
+fn a_crashed_broker_loses_nothing_with_one_missing_object() {
+    damage_store(Broker::Crashed, remove);
+}
+
+#[test]
+fn a_crashed_broker_loses_nothing_with_one_corrupt_object() {
+    damage_store(Broker::Crashed, corrupt);
 }
 
 fn verified(world: &mut World, backups: &Backups, repairs: bool) -> Verified {

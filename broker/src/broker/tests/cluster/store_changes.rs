@@ -192,7 +192,9 @@ fn a_broker_replaces_a_lost_or_corrupt_entry_of_the_metadata_log_with_a_checkpoi
         let mut world = start(|config| config.storage.segment_age_max = ms(100));
         produce(&mut world, 0..9);
         world.run_for(ms(1_000));
-        damage(&world.objects, &format!("metadata/{:020}", world.image().version - 2));
+        for folder in ["metadata", "metadata/spare"] {
+            damage(&world.objects, &format!("{folder}/{:020}", world.image().version - 2));
+        }
         if stops_cleanly {
             world.stop(1);
         } else {
@@ -205,6 +207,39 @@ fn a_broker_replaces_a_lost_or_corrupt_entry_of_the_metadata_log_with_a_checkpoi
 }
 
 #[test]
+fn any_one_entry_of_the_metadata_log_can_be_lost_after_a_crash() {
+    let crashed = || {
+        let mut world = start(|config| config.storage.segment_age_max = ms(100));
+        produce(&mut world, 0..5);
+        world.run_for(ms(1_000));
+        let end = world.image().version;
+        world.kill(1);
+        (world, end)
+    };
+    for index in 0..crashed().1 {
+        for damage in [remove, corrupt] {
+            let (mut world, _) = crashed();
+            damage(&world.objects, &format!("metadata/{index:020}"));
+            world.start_all(1..=1);
+            assert_has(&mut world, 0..5);
+        }
+    }
+}
+
+#[test]
+fn a_restored_cluster_soon_survives_the_loss_of_its_first_checkpoint() {
+    let (mut world, backups) = (start(|_| {}), Backups::default());
+    backups.take(&mut world).unwrap();
+    let mut restored = backups.restore_as(&mut world, "", 1..2);
+    produce(&mut restored, 0..3);
+    restored.run_for(CHECK_TIME);
+    restored.kill(1);
+    remove(&restored.objects, &keys(&restored.objects, "metadata/checkpoint")[0]);
+    restored.start_all(1..=1);
+    assert_has(&mut restored, 0..3);
+}
+
+#[test]
 fn a_broker_writes_no_checkpoint_into_the_log_of_another_cluster() {
     let mut world = start(|config| config.storage.segment_age_max = ms(100));
     produce(&mut world, 0..9);
@@ -212,6 +247,7 @@ fn a_broker_writes_no_checkpoint_into_the_log_of_another_cluster() {
     let mut other = World::new(2);
     other.start_all(1..=1);
     remove_all(&world.objects, "metadata");
+    other.run_for(ms(1_000));
     let entries = keys(&other.objects, "metadata");
     entries.iter().for_each(|key| put(&world.objects, key, get(&other.objects, key)));
     world.run_for(CHECK_TIME);
