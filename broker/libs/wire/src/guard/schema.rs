@@ -1,5 +1,4 @@
-//! The types of a schema. Schemas are trees of constants, built with the functions here, so that
-//! [`super::messages`] reads as a table.
+//! The types of a schema, and the macro with which [`super::messages`] declares schemas as a table.
 
 use std::ops::RangeInclusive;
 
@@ -60,52 +59,76 @@ pub(super) struct Struct {
 /// Flexible in no version.
 pub(super) const NEVER: i16 = i16::MAX;
 
+/// The pattern type of all ACLs in version 0 (KIP-290).
+pub(super) const LITERAL: i8 = 3;
+
 pub(super) const BOOL: Kind = Kind::Fixed(1);
 pub(super) const I8: Kind = Kind::Fixed(1);
 pub(super) const I16: Kind = Kind::Fixed(2);
+pub(super) const U16: Kind = Kind::Fixed(2);
 pub(super) const I32: Kind = Kind::Fixed(4);
 pub(super) const I64: Kind = Kind::Fixed(8);
+pub(super) const F64: Kind = Kind::Fixed(8);
 pub(super) const UUID: Kind = Kind::Fixed(16);
 pub(super) const TEXT: Kind = Kind::Text { nullable: false };
-pub(super) const NULLABLE_TEXT: Kind = Kind::Text { nullable: true };
 pub(super) const BLOB: Kind = Kind::Blob { nullable: false };
-pub(super) const NULLABLE_BLOB: Kind = Kind::Blob { nullable: true };
 
-pub(super) const fn api(key: i16, request: Message, response: Message) -> Api {
-    Api { key, request, response }
+/// Declares an [`Api`], with one row for each field in wire order.
+///
+/// A row is `name: KIND`, followed by any of the methods of [`Field`]: `nullable`, `from N`, `to N`, `tag N` and
+/// `default N`. A kind is a constant, an array `[KIND]`, a structure `(Type { rows })`, or an array of structures
+/// `[Type { rows }]`. Each `Type` is the one that `kafka_protocol` decodes to.
+macro_rules! api {
+    (
+        name: $name:ident, key: $key:literal;
+        $(
+            $side:ident: $module:ident::$body:ident,
+            versions: $versions:expr, flexible_from: $flexible_from:tt $rows:tt
+        )+
+    ) => {
+        pub(super) static $name: Api = Api {
+            key: $key,
+            $(
+                $side: Message {
+                    versions: $versions,
+                    flexible_from: $flexible_from,
+                    root: api!(@kind $module ($body $rows)),
+                },
+            )+
+        };
+    };
+    (@kind $module:ident $constant:ident) => { $constant };
+    (@kind $module:ident [$element:ident]) => { Kind::Array { element: &$element, nullable: false } };
+    (@kind $module:ident [$element:ident $rows:tt]) => {
+        Kind::Array { element: &api!(@kind $module ($element $rows)), nullable: false }
+    };
+    (@kind $module:ident ($type:ident { $($field:ident: $kind:tt $(, $method:ident $($value:expr)?)*;)* })) => {
+        Kind::Struct(Struct {
+            decoded_bytes: size_of::<kafka_protocol::messages::$module::$type>(),
+            fields: &[$(Field::new(stringify!($field), api!(@kind $module $kind))$(.$method($($value)?))*),*],
+        })
+    };
 }
-
-pub(super) const fn message(min: i16, max: i16, flexible_from: i16, root: Kind) -> Message {
-    Message { versions: min..=max, flexible_from, root }
-}
-
-/// A structure that decodes to a `T`.
-pub(super) const fn structure<T>(fields: &'static [Field]) -> Kind {
-    Kind::Struct(Struct { decoded_bytes: size_of::<T>(), fields })
-}
-
-/// A structure that may be missing.
-pub(super) const fn optional(structure: Kind) -> Kind {
-    match structure {
-        Kind::Struct(structure) => Kind::Optional(structure),
-        other => other,
-    }
-}
-
-pub(super) const fn array(element: &'static Kind) -> Kind {
-    Kind::Array { element, nullable: false }
-}
-
-pub(super) const fn nullable_array(element: &'static Kind) -> Kind {
-    Kind::Array { element, nullable: true }
-}
-
-/// A field that all versions have.
-pub(super) const fn field(name: &'static str, kind: Kind) -> Field {
-    Field { name, kind, from: 0, to: i16::MAX, tag: None, default: 0 }
-}
+pub(super) use api;
 
 impl Field {
+    /// A field that all versions have.
+    pub(super) const fn new(name: &'static str, kind: Kind) -> Field {
+        Field { name, kind, from: 0, to: i16::MAX, tag: None, default: 0 }
+    }
+
+    pub(super) const fn nullable(mut self) -> Field {
+        self.kind = match self.kind {
+            Kind::Text { .. } => Kind::Text { nullable: true },
+            Kind::Blob { .. } => Kind::Blob { nullable: true },
+            Kind::Array { element, .. } => Kind::Array { element, nullable: true },
+            Kind::Struct(structure) | Kind::Optional(structure) => Kind::Optional(structure),
+            // Only the compiler evaluates the table, so this cannot panic at run time.
+            Kind::Fixed(_) => panic!("a number cannot be null"),
+        };
+        self
+    }
+
     /// Only from this version on.
     pub(super) const fn from(mut self, version: i16) -> Field {
         self.from = version;
@@ -123,7 +146,6 @@ impl Field {
         self
     }
 
-    /// Tagged.
     pub(super) const fn tag(mut self, tag: u32) -> Field {
         self.tag = Some(tag);
         self

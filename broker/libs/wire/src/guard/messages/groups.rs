@@ -1,292 +1,179 @@
 //! Group membership.
 
-use kafka_protocol::messages as m;
-
 use super::super::schema::*;
 
-pub(super) static FIND_COORDINATOR: Api = api(
-    10,
-    message(
-        0,
-        6,
-        3,
-        structure::<m::find_coordinator_request::FindCoordinatorRequest>(&[
-            field("key", TEXT).to(3),
-            field("key_type", I8).from(1),
-            field("coordinator_keys", array(&TEXT)).from(4),
-        ]),
-    ),
-    message(
-        0,
-        6,
-        3,
-        structure::<m::find_coordinator_response::FindCoordinatorResponse>(&[
-            field("throttle_time_ms", I32).from(1),
-            field("error_code", I16).to(3),
-            field("error_message", NULLABLE_TEXT).from(1).to(3),
-            field("node_id", I32).to(3),
-            field("host", TEXT).to(3),
-            field("port", I32).to(3),
-            field(
-                "coordinators",
-                array(&structure::<m::find_coordinator_response::Coordinator>(&[
-                    field("key", TEXT).from(4),
-                    field("node_id", I32).from(4),
-                    field("host", TEXT).from(4),
-                    field("port", I32).from(4),
-                    field("error_code", I16).from(4),
-                    field("error_message", NULLABLE_TEXT).from(4),
-                ])),
-            )
-            .from(4),
-        ]),
-    ),
-);
+api! {
+    name: FIND_COORDINATOR, key: 10;
+    request: find_coordinator_request::FindCoordinatorRequest, versions: 0..=6, flexible_from: 3 {
+        key: TEXT, to 3;
+        key_type: I8, from 1;
+        coordinator_keys: [TEXT], from 4;
+    }
+    response: find_coordinator_response::FindCoordinatorResponse, versions: 0..=6, flexible_from: 3 {
+        throttle_time_ms: I32, from 1;
+        error_code: I16, to 3;
+        error_message: TEXT, nullable, from 1, to 3;
+        node_id: I32, to 3;
+        host: TEXT, to 3;
+        port: I32, to 3;
+        coordinators: [Coordinator {
+            key: TEXT, from 4;
+            node_id: I32, from 4;
+            host: TEXT, from 4;
+            port: I32, from 4;
+            error_code: I16, from 4;
+            error_message: TEXT, nullable, from 4;
+        }], from 4;
+    }
+}
 
-pub(super) static JOIN_GROUP: Api = api(
-    11,
-    message(
-        0,
-        9,
-        6,
-        structure::<m::join_group_request::JoinGroupRequest>(&[
-            field("group_id", TEXT),
-            field("session_timeout_ms", I32),
-            field("rebalance_timeout_ms", I32).from(1),
-            field("member_id", TEXT),
-            field("group_instance_id", NULLABLE_TEXT).from(5),
-            field("protocol_type", TEXT),
-            field(
-                "protocols",
-                array(&structure::<m::join_group_request::JoinGroupRequestProtocol>(&[
-                    field("name", TEXT),
-                    field("metadata", BLOB),
-                ])),
-            ),
-            field("reason", NULLABLE_TEXT).from(8),
-        ]),
-    ),
-    message(
-        0,
-        9,
-        6,
-        structure::<m::join_group_response::JoinGroupResponse>(&[
-            field("throttle_time_ms", I32).from(2),
-            field("error_code", I16),
-            field("generation_id", I32),
-            field("protocol_type", NULLABLE_TEXT).from(7),
-            field("protocol_name", NULLABLE_TEXT),
-            field("leader", TEXT),
-            field("skip_assignment", BOOL).from(9),
-            field("member_id", TEXT),
-            field(
-                "members",
-                array(&structure::<m::join_group_response::JoinGroupResponseMember>(&[
-                    field("member_id", TEXT),
-                    field("group_instance_id", NULLABLE_TEXT).from(5),
-                    field("metadata", BLOB),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: JOIN_GROUP, key: 11;
+    request: join_group_request::JoinGroupRequest, versions: 0..=9, flexible_from: 6 {
+        group_id: TEXT;
+        session_timeout_ms: I32;
+        rebalance_timeout_ms: I32, from 1;
+        member_id: TEXT;
+        group_instance_id: TEXT, nullable, from 5;
+        protocol_type: TEXT;
+        protocols: [JoinGroupRequestProtocol {
+            name: TEXT;
+            metadata: BLOB;
+        }];
+        reason: TEXT, nullable, from 8;
+    }
+    response: join_group_response::JoinGroupResponse, versions: 0..=9, flexible_from: 6 {
+        throttle_time_ms: I32, from 2;
+        error_code: I16;
+        generation_id: I32;
+        protocol_type: TEXT, nullable, from 7;
+        protocol_name: TEXT, nullable;
+        leader: TEXT;
+        skip_assignment: BOOL, from 9;
+        member_id: TEXT;
+        members: [JoinGroupResponseMember {
+            member_id: TEXT;
+            group_instance_id: TEXT, nullable, from 5;
+            metadata: BLOB;
+        }];
+    }
+}
 
-pub(super) static HEARTBEAT: Api = api(
-    12,
-    message(
-        0,
-        4,
-        4,
-        structure::<m::heartbeat_request::HeartbeatRequest>(&[
-            field("group_id", TEXT),
-            field("generation_id", I32),
-            field("member_id", TEXT),
-            field("group_instance_id", NULLABLE_TEXT).from(3),
-        ]),
-    ),
-    message(
-        0,
-        4,
-        4,
-        structure::<m::heartbeat_response::HeartbeatResponse>(&[
-            field("throttle_time_ms", I32).from(1),
-            field("error_code", I16),
-        ]),
-    ),
-);
+api! {
+    name: HEARTBEAT, key: 12;
+    request: heartbeat_request::HeartbeatRequest, versions: 0..=4, flexible_from: 4 {
+        group_id: TEXT;
+        generation_id: I32;
+        member_id: TEXT;
+        group_instance_id: TEXT, nullable, from 3;
+    }
+    response: heartbeat_response::HeartbeatResponse, versions: 0..=4, flexible_from: 4 {
+        throttle_time_ms: I32, from 1;
+        error_code: I16;
+    }
+}
 
-pub(super) static LEAVE_GROUP: Api = api(
-    13,
-    message(
-        0,
-        5,
-        4,
-        structure::<m::leave_group_request::LeaveGroupRequest>(&[
-            field("group_id", TEXT),
-            field("member_id", TEXT).to(2),
-            field(
-                "members",
-                array(&structure::<m::leave_group_request::MemberIdentity>(&[
-                    field("member_id", TEXT).from(3),
-                    field("group_instance_id", NULLABLE_TEXT).from(3),
-                    field("reason", NULLABLE_TEXT).from(5),
-                ])),
-            )
-            .from(3),
-        ]),
-    ),
-    message(
-        0,
-        5,
-        4,
-        structure::<m::leave_group_response::LeaveGroupResponse>(&[
-            field("throttle_time_ms", I32).from(1),
-            field("error_code", I16),
-            field(
-                "members",
-                array(&structure::<m::leave_group_response::MemberResponse>(&[
-                    field("member_id", TEXT).from(3),
-                    field("group_instance_id", NULLABLE_TEXT).from(3),
-                    field("error_code", I16).from(3),
-                ])),
-            )
-            .from(3),
-        ]),
-    ),
-);
+api! {
+    name: LEAVE_GROUP, key: 13;
+    request: leave_group_request::LeaveGroupRequest, versions: 0..=5, flexible_from: 4 {
+        group_id: TEXT;
+        member_id: TEXT, to 2;
+        members: [MemberIdentity {
+            member_id: TEXT, from 3;
+            group_instance_id: TEXT, nullable, from 3;
+            reason: TEXT, nullable, from 5;
+        }], from 3;
+    }
+    response: leave_group_response::LeaveGroupResponse, versions: 0..=5, flexible_from: 4 {
+        throttle_time_ms: I32, from 1;
+        error_code: I16;
+        members: [MemberResponse {
+            member_id: TEXT, from 3;
+            group_instance_id: TEXT, nullable, from 3;
+            error_code: I16, from 3;
+        }], from 3;
+    }
+}
 
-pub(super) static SYNC_GROUP: Api = api(
-    14,
-    message(
-        0,
-        5,
-        4,
-        structure::<m::sync_group_request::SyncGroupRequest>(&[
-            field("group_id", TEXT),
-            field("generation_id", I32),
-            field("member_id", TEXT),
-            field("group_instance_id", NULLABLE_TEXT).from(3),
-            field("protocol_type", NULLABLE_TEXT).from(5),
-            field("protocol_name", NULLABLE_TEXT).from(5),
-            field(
-                "assignments",
-                array(&structure::<m::sync_group_request::SyncGroupRequestAssignment>(&[
-                    field("member_id", TEXT),
-                    field("assignment", BLOB),
-                ])),
-            ),
-        ]),
-    ),
-    message(
-        0,
-        5,
-        4,
-        structure::<m::sync_group_response::SyncGroupResponse>(&[
-            field("throttle_time_ms", I32).from(1),
-            field("error_code", I16),
-            field("protocol_type", NULLABLE_TEXT).from(5),
-            field("protocol_name", NULLABLE_TEXT).from(5),
-            field("assignment", BLOB),
-        ]),
-    ),
-);
+api! {
+    name: SYNC_GROUP, key: 14;
+    request: sync_group_request::SyncGroupRequest, versions: 0..=5, flexible_from: 4 {
+        group_id: TEXT;
+        generation_id: I32;
+        member_id: TEXT;
+        group_instance_id: TEXT, nullable, from 3;
+        protocol_type: TEXT, nullable, from 5;
+        protocol_name: TEXT, nullable, from 5;
+        assignments: [SyncGroupRequestAssignment {
+            member_id: TEXT;
+            assignment: BLOB;
+        }];
+    }
+    response: sync_group_response::SyncGroupResponse, versions: 0..=5, flexible_from: 4 {
+        throttle_time_ms: I32, from 1;
+        error_code: I16;
+        protocol_type: TEXT, nullable, from 5;
+        protocol_name: TEXT, nullable, from 5;
+        assignment: BLOB;
+    }
+}
 
-pub(super) static DESCRIBE_GROUPS: Api = api(
-    15,
-    message(
-        0,
-        6,
-        5,
-        structure::<m::describe_groups_request::DescribeGroupsRequest>(&[
-            field("groups", array(&TEXT)),
-            field("include_authorized_operations", BOOL).from(3),
-        ]),
-    ),
-    message(
-        0,
-        6,
-        5,
-        structure::<m::describe_groups_response::DescribeGroupsResponse>(&[
-            field("throttle_time_ms", I32).from(1),
-            field(
-                "groups",
-                array(&structure::<m::describe_groups_response::DescribedGroup>(&[
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT).from(6),
-                    field("group_id", TEXT),
-                    field("group_state", TEXT),
-                    field("protocol_type", TEXT),
-                    field("protocol_data", TEXT),
-                    field(
-                        "members",
-                        array(&structure::<m::describe_groups_response::DescribedGroupMember>(&[
-                            field("member_id", TEXT),
-                            field("group_instance_id", NULLABLE_TEXT).from(4),
-                            field("client_id", TEXT),
-                            field("client_host", TEXT),
-                            field("member_metadata", BLOB),
-                            field("member_assignment", BLOB),
-                        ])),
-                    ),
-                    field("authorized_operations", I32).from(3),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: DESCRIBE_GROUPS, key: 15;
+    request: describe_groups_request::DescribeGroupsRequest, versions: 0..=6, flexible_from: 5 {
+        groups: [TEXT];
+        include_authorized_operations: BOOL, from 3;
+    }
+    response: describe_groups_response::DescribeGroupsResponse, versions: 0..=6, flexible_from: 5 {
+        throttle_time_ms: I32, from 1;
+        groups: [DescribedGroup {
+            error_code: I16;
+            error_message: TEXT, nullable, from 6;
+            group_id: TEXT;
+            group_state: TEXT;
+            protocol_type: TEXT;
+            protocol_data: TEXT;
+            members: [DescribedGroupMember {
+                member_id: TEXT;
+                group_instance_id: TEXT, nullable, from 4;
+                client_id: TEXT;
+                client_host: TEXT;
+                member_metadata: BLOB;
+                member_assignment: BLOB;
+            }];
+            authorized_operations: I32, from 3;
+        }];
+    }
+}
 
-pub(super) static LIST_GROUPS: Api = api(
-    16,
-    message(
-        0,
-        5,
-        3,
-        structure::<m::list_groups_request::ListGroupsRequest>(&[
-            field("states_filter", array(&TEXT)).from(4),
-            field("types_filter", array(&TEXT)).from(5),
-        ]),
-    ),
-    message(
-        0,
-        5,
-        3,
-        structure::<m::list_groups_response::ListGroupsResponse>(&[
-            field("throttle_time_ms", I32).from(1),
-            field("error_code", I16),
-            field(
-                "groups",
-                array(&structure::<m::list_groups_response::ListedGroup>(&[
-                    field("group_id", TEXT),
-                    field("protocol_type", TEXT),
-                    field("group_state", TEXT).from(4),
-                    field("group_type", TEXT).from(5),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: LIST_GROUPS, key: 16;
+    request: list_groups_request::ListGroupsRequest, versions: 0..=5, flexible_from: 3 {
+        states_filter: [TEXT], from 4;
+        types_filter: [TEXT], from 5;
+    }
+    response: list_groups_response::ListGroupsResponse, versions: 0..=5, flexible_from: 3 {
+        throttle_time_ms: I32, from 1;
+        error_code: I16;
+        groups: [ListedGroup {
+            group_id: TEXT;
+            protocol_type: TEXT;
+            group_state: TEXT, from 4;
+            group_type: TEXT, from 5;
+        }];
+    }
+}
 
-pub(super) static DELETE_GROUPS: Api = api(
-    42,
-    message(
-        0,
-        2,
-        2,
-        structure::<m::delete_groups_request::DeleteGroupsRequest>(&[field("groups_names", array(&TEXT))]),
-    ),
-    message(
-        0,
-        2,
-        2,
-        structure::<m::delete_groups_response::DeleteGroupsResponse>(&[
-            field("throttle_time_ms", I32),
-            field(
-                "results",
-                array(&structure::<m::delete_groups_response::DeletableGroupResult>(&[
-                    field("group_id", TEXT),
-                    field("error_code", I16),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: DELETE_GROUPS, key: 42;
+    request: delete_groups_request::DeleteGroupsRequest, versions: 0..=2, flexible_from: 2 {
+        groups_names: [TEXT];
+    }
+    response: delete_groups_response::DeleteGroupsResponse, versions: 0..=2, flexible_from: 2 {
+        throttle_time_ms: I32;
+        results: [DeletableGroupResult {
+            group_id: TEXT;
+            error_code: I16;
+        }];
+    }
+}

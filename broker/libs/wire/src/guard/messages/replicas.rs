@@ -1,148 +1,85 @@
 //! Replicas and leaders of partitions: reassignment and election.
 
-use kafka_protocol::messages as m;
-
 use super::super::schema::*;
 
-pub(super) static ELECT_LEADERS: Api = api(
-    43,
-    message(
-        0,
-        2,
-        2,
-        structure::<m::elect_leaders_request::ElectLeadersRequest>(&[
-            field("election_type", I8).from(1),
-            field(
-                "topic_partitions",
-                nullable_array(&structure::<m::elect_leaders_request::TopicPartitions>(&[
-                    field("topic", TEXT),
-                    field("partitions", array(&I32)),
-                ])),
-            ),
-            field("timeout_ms", I32),
-        ]),
-    ),
-    message(
-        0,
-        2,
-        2,
-        structure::<m::elect_leaders_response::ElectLeadersResponse>(&[
-            field("throttle_time_ms", I32),
-            field("error_code", I16).from(1),
-            field(
-                "replica_election_results",
-                array(&structure::<m::elect_leaders_response::ReplicaElectionResult>(&[
-                    field("topic", TEXT),
-                    field(
-                        "partition_result",
-                        array(&structure::<m::elect_leaders_response::PartitionResult>(&[
-                            field("partition_id", I32),
-                            field("error_code", I16),
-                            field("error_message", NULLABLE_TEXT),
-                        ])),
-                    ),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: ELECT_LEADERS, key: 43;
+    request: elect_leaders_request::ElectLeadersRequest, versions: 0..=2, flexible_from: 2 {
+        election_type: I8, from 1;
+        topic_partitions: [TopicPartitions {
+            topic: TEXT;
+            partitions: [I32];
+        }], nullable;
+        timeout_ms: I32;
+    }
+    response: elect_leaders_response::ElectLeadersResponse, versions: 0..=2, flexible_from: 2 {
+        throttle_time_ms: I32;
+        error_code: I16, from 1;
+        replica_election_results: [ReplicaElectionResult {
+            topic: TEXT;
+            partition_result: [PartitionResult {
+                partition_id: I32;
+                error_code: I16;
+                error_message: TEXT, nullable;
+            }];
+        }];
+    }
+}
 
-pub(super) static ALTER_PARTITION_REASSIGNMENTS: Api = api(
-    45,
-    message(
-        0,
-        1,
-        0,
-        structure::<m::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest>(&[
-            field("timeout_ms", I32),
-            field("allow_replication_factor_change", BOOL).from(1),
-            field(
-                "topics",
-                array(&structure::<m::alter_partition_reassignments_request::ReassignableTopic>(&[
-                    field("name", TEXT),
-                    field(
-                        "partitions",
-                        array(&structure::<m::alter_partition_reassignments_request::ReassignablePartition>(
-                            &[field("partition_index", I32), field("replicas", nullable_array(&I32))],
-                        )),
-                    ),
-                ])),
-            ),
-        ]),
-    ),
-    message(
-        0,
-        1,
-        0,
-        structure::<m::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse>(&[
-            field("throttle_time_ms", I32),
-            field("allow_replication_factor_change", BOOL).from(1),
-            field("error_code", I16),
-            field("error_message", NULLABLE_TEXT),
-            field(
-                "responses",
-                array(&structure::<m::alter_partition_reassignments_response::ReassignableTopicResponse>(&[
-                    field("name", TEXT),
-                    field(
-                        "partitions",
-                        array(&structure::<
-                            m::alter_partition_reassignments_response::ReassignablePartitionResponse,
-                        >(&[
-                            field("partition_index", I32),
-                            field("error_code", I16),
-                            field("error_message", NULLABLE_TEXT),
-                        ])),
-                    ),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: ALTER_PARTITION_REASSIGNMENTS, key: 45;
+    request: alter_partition_reassignments_request::AlterPartitionReassignmentsRequest,
+    versions: 0..=1, flexible_from: 0 {
+        timeout_ms: I32;
+        allow_replication_factor_change: BOOL, from 1;
+        topics: [ReassignableTopic {
+            name: TEXT;
+            partitions: [ReassignablePartition {
+                partition_index: I32;
+                replicas: [I32], nullable;
+            }];
+        }];
+    }
+    response: alter_partition_reassignments_response::AlterPartitionReassignmentsResponse,
+    versions: 0..=1, flexible_from: 0 {
+        throttle_time_ms: I32;
+        allow_replication_factor_change: BOOL, from 1;
+        error_code: I16;
+        error_message: TEXT, nullable;
+        responses: [ReassignableTopicResponse {
+            name: TEXT;
+            partitions: [ReassignablePartitionResponse {
+                partition_index: I32;
+                error_code: I16;
+                error_message: TEXT, nullable;
+            }];
+        }];
+    }
+}
 
-pub(super) static LIST_PARTITION_REASSIGNMENTS: Api = api(
-    46,
-    message(
-        0,
-        0,
-        0,
-        structure::<m::list_partition_reassignments_request::ListPartitionReassignmentsRequest>(&[
-            field("timeout_ms", I32),
-            field(
-                "topics",
-                nullable_array(&structure::<
-                    m::list_partition_reassignments_request::ListPartitionReassignmentsTopics,
-                >(&[
-                    field("name", TEXT),
-                    field("partition_indexes", array(&I32)),
-                ])),
-            ),
-        ]),
-    ),
-    message(
-        0,
-        0,
-        0,
-        structure::<m::list_partition_reassignments_response::ListPartitionReassignmentsResponse>(&[
-            field("throttle_time_ms", I32),
-            field("error_code", I16),
-            field("error_message", NULLABLE_TEXT),
-            field(
-                "topics",
-                array(&structure::<m::list_partition_reassignments_response::OngoingTopicReassignment>(&[
-                    field("name", TEXT),
-                    field(
-                        "partitions",
-                        array(&structure::<
-                            m::list_partition_reassignments_response::OngoingPartitionReassignment,
-                        >(&[
-                            field("partition_index", I32),
-                            field("replicas", array(&I32)),
-                            field("adding_replicas", array(&I32)),
-                            field("removing_replicas", array(&I32)),
-                        ])),
-                    ),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: LIST_PARTITION_REASSIGNMENTS, key: 46;
+    request: list_partition_reassignments_request::ListPartitionReassignmentsRequest,
+    versions: 0..=0, flexible_from: 0 {
+        timeout_ms: I32;
+        topics: [ListPartitionReassignmentsTopics {
+            name: TEXT;
+            partition_indexes: [I32];
+        }], nullable;
+    }
+    response: list_partition_reassignments_response::ListPartitionReassignmentsResponse,
+    versions: 0..=0, flexible_from: 0 {
+        throttle_time_ms: I32;
+        error_code: I16;
+        error_message: TEXT, nullable;
+        topics: [OngoingTopicReassignment {
+            name: TEXT;
+            partitions: [OngoingPartitionReassignment {
+                partition_index: I32;
+                replicas: [I32];
+                adding_replicas: [I32];
+                removing_replicas: [I32];
+            }];
+        }];
+    }
+}

@@ -1,62 +1,35 @@
 //! Share groups (KIP-932), which only the client describes.
 
-use kafka_protocol::messages::{
-    describe_share_group_offsets_request as request, describe_share_group_offsets_response as response,
-};
-
 use super::super::schema::*;
 
-pub(super) static DESCRIBE_SHARE_GROUP_OFFSETS: Api = api(
-    90,
-    message(
-        0,
-        0,
-        0,
-        structure::<request::DescribeShareGroupOffsetsRequest>(&[field(
-            "groups",
-            array(&structure::<request::DescribeShareGroupOffsetsRequestGroup>(&[
-                field("group_id", TEXT),
-                field(
-                    "topics",
-                    nullable_array(&structure::<request::DescribeShareGroupOffsetsRequestTopic>(&[
-                        field("topic_name", TEXT),
-                        field("partitions", array(&I32)),
-                    ])),
-                ),
-            ])),
-        )]),
-    ),
-    message(
-        0,
-        0,
-        0,
-        structure::<response::DescribeShareGroupOffsetsResponse>(&[
-            field("throttle_time_ms", I32),
-            field(
-                "groups",
-                array(&structure::<response::DescribeShareGroupOffsetsResponseGroup>(&[
-                    field("group_id", TEXT),
-                    field(
-                        "topics",
-                        array(&structure::<response::DescribeShareGroupOffsetsResponseTopic>(&[
-                            field("topic_name", TEXT),
-                            field("topic_id", UUID),
-                            field(
-                                "partitions",
-                                array(&structure::<response::DescribeShareGroupOffsetsResponsePartition>(&[
-                                    field("partition_index", I32),
-                                    field("start_offset", I64),
-                                    field("leader_epoch", I32),
-                                    field("error_code", I16),
-                                    field("error_message", NULLABLE_TEXT),
-                                ])),
-                            ),
-                        ])),
-                    ),
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: DESCRIBE_SHARE_GROUP_OFFSETS, key: 90;
+    request: describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest, versions: 0..=0, flexible_from: 0 {
+        groups: [DescribeShareGroupOffsetsRequestGroup {
+            group_id: TEXT;
+            topics: [DescribeShareGroupOffsetsRequestTopic {
+                topic_name: TEXT;
+                partitions: [I32];
+            }], nullable;
+        }];
+    }
+    response: describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse, versions: 0..=0, flexible_from: 0 {
+        throttle_time_ms: I32;
+        groups: [DescribeShareGroupOffsetsResponseGroup {
+            group_id: TEXT;
+            topics: [DescribeShareGroupOffsetsResponseTopic {
+                topic_name: TEXT;
+                topic_id: UUID;
+                partitions: [DescribeShareGroupOffsetsResponsePartition {
+                    partition_index: I32;
+                    start_offset: I64;
+                    leader_epoch: I32;
+                    error_code: I16;
+                    error_message: TEXT, nullable;
+                }];
+            }];
+            error_code: I16;
+            error_message: TEXT, nullable;
+        }];
+    }
+}

@@ -1,299 +1,174 @@
 //! Creating, changing and deleting topics and configs.
 
-use kafka_protocol::messages as m;
-
 use super::super::schema::*;
 
-pub(super) static CREATE_TOPICS: Api = api(
-    19,
-    message(
-        0,
-        7,
-        5,
-        structure::<m::create_topics_request::CreateTopicsRequest>(&[
-            field(
-                "topics",
-                array(&structure::<m::create_topics_request::CreatableTopic>(&[
-                    field("name", TEXT),
-                    field("num_partitions", I32),
-                    field("replication_factor", I16),
-                    field(
-                        "assignments",
-                        array(&structure::<m::create_topics_request::CreatableReplicaAssignment>(&[
-                            field("partition_index", I32),
-                            field("broker_ids", array(&I32)),
-                        ])),
-                    ),
-                    field(
-                        "configs",
-                        array(&structure::<m::create_topics_request::CreatableTopicConfig>(&[
-                            field("name", TEXT),
-                            field("value", NULLABLE_TEXT),
-                        ])),
-                    ),
-                ])),
-            ),
-            field("timeout_ms", I32),
-            field("validate_only", BOOL).from(1),
-        ]),
-    ),
-    message(
-        2,
-        7,
-        5,
-        structure::<m::create_topics_response::CreateTopicsResponse>(&[
-            field("throttle_time_ms", I32).from(2),
-            field(
-                "topics",
-                array(&structure::<m::create_topics_response::CreatableTopicResult>(&[
-                    field("name", TEXT),
-                    field("topic_id", UUID).from(7),
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT).from(1),
-                    field("num_partitions", I32).from(5),
-                    field("replication_factor", I16).from(5),
-                    field(
-                        "configs",
-                        nullable_array(&structure::<m::create_topics_response::CreatableTopicConfigs>(&[
-                            field("name", TEXT).from(5),
-                            field("value", NULLABLE_TEXT).from(5),
-                            field("read_only", BOOL).from(5),
-                            field("config_source", I8).from(5),
-                            field("is_sensitive", BOOL).from(5),
-                        ])),
-                    )
-                    .from(5),
-                    field("topic_config_error_code", I16).tag(0),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: CREATE_TOPICS, key: 19;
+    request: create_topics_request::CreateTopicsRequest, versions: 0..=7, flexible_from: 5 {
+        topics: [CreatableTopic {
+            name: TEXT;
+            num_partitions: I32;
+            replication_factor: I16;
+            assignments: [CreatableReplicaAssignment {
+                partition_index: I32;
+                broker_ids: [I32];
+            }];
+            configs: [CreatableTopicConfig {
+                name: TEXT;
+                value: TEXT, nullable;
+            }];
+        }];
+        timeout_ms: I32;
+        validate_only: BOOL, from 1;
+    }
+    response: create_topics_response::CreateTopicsResponse, versions: 2..=7, flexible_from: 5 {
+        throttle_time_ms: I32, from 2;
+        topics: [CreatableTopicResult {
+            name: TEXT;
+            topic_id: UUID, from 7;
+            error_code: I16;
+            error_message: TEXT, nullable, from 1;
+            num_partitions: I32, from 5;
+            replication_factor: I16, from 5;
+            configs: [CreatableTopicConfigs {
+                name: TEXT, from 5;
+                value: TEXT, nullable, from 5;
+                read_only: BOOL, from 5;
+                config_source: I8, from 5;
+                is_sensitive: BOOL, from 5;
+            }], nullable, from 5;
+            topic_config_error_code: I16, tag 0;
+        }];
+    }
+}
 
-pub(super) static DELETE_TOPICS: Api = api(
-    20,
-    message(
-        0,
-        6,
-        4,
-        structure::<m::delete_topics_request::DeleteTopicsRequest>(&[
-            field(
-                "topics",
-                array(&structure::<m::delete_topics_request::DeleteTopicState>(&[
-                    field("name", NULLABLE_TEXT).from(6),
-                    field("topic_id", UUID).from(6),
-                ])),
-            )
-            .from(6),
-            field("topic_names", array(&TEXT)).to(5),
-            field("timeout_ms", I32),
-        ]),
-    ),
-    message(
-        1,
-        6,
-        4,
-        structure::<m::delete_topics_response::DeleteTopicsResponse>(&[
-            field("throttle_time_ms", I32).from(1),
-            field(
-                "responses",
-                array(&structure::<m::delete_topics_response::DeletableTopicResult>(&[
-                    field("name", NULLABLE_TEXT),
-                    field("topic_id", UUID).from(6),
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT).from(5),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: DELETE_TOPICS, key: 20;
+    request: delete_topics_request::DeleteTopicsRequest, versions: 0..=6, flexible_from: 4 {
+        topics: [DeleteTopicState {
+            name: TEXT, nullable, from 6;
+            topic_id: UUID, from 6;
+        }], from 6;
+        topic_names: [TEXT], to 5;
+        timeout_ms: I32;
+    }
+    response: delete_topics_response::DeleteTopicsResponse, versions: 1..=6, flexible_from: 4 {
+        throttle_time_ms: I32, from 1;
+        responses: [DeletableTopicResult {
+            name: TEXT, nullable;
+            topic_id: UUID, from 6;
+            error_code: I16;
+            error_message: TEXT, nullable, from 5;
+        }];
+    }
+}
 
-pub(super) static DESCRIBE_CONFIGS: Api = api(
-    32,
-    message(
-        0,
-        4,
-        4,
-        structure::<m::describe_configs_request::DescribeConfigsRequest>(&[
-            field(
-                "resources",
-                array(&structure::<m::describe_configs_request::DescribeConfigsResource>(&[
-                    field("resource_type", I8),
-                    field("resource_name", TEXT),
-                    field("configuration_keys", nullable_array(&TEXT)),
-                ])),
-            ),
-            field("include_synonyms", BOOL).from(1),
-            field("include_documentation", BOOL).from(3),
-        ]),
-    ),
-    message(
-        1,
-        4,
-        4,
-        structure::<m::describe_configs_response::DescribeConfigsResponse>(&[
-            field("throttle_time_ms", I32),
-            field(
-                "results",
-                array(&structure::<m::describe_configs_response::DescribeConfigsResult>(&[
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT),
-                    field("resource_type", I8),
-                    field("resource_name", TEXT),
-                    field(
-                        "configs",
-                        array(&structure::<m::describe_configs_response::DescribeConfigsResourceResult>(&[
-                            field("name", TEXT),
-                            field("value", NULLABLE_TEXT),
-                            field("read_only", BOOL),
-                            field("config_source", I8),
-                            field("is_sensitive", BOOL),
-                            field(
-                                "synonyms",
-                                array(&structure::<m::describe_configs_response::DescribeConfigsSynonym>(&[
-                                    field("name", TEXT),
-                                    field("value", NULLABLE_TEXT),
-                                    field("source", I8),
-                                ])),
-                            ),
-                            field("config_type", I8).from(3),
-                            field("documentation", NULLABLE_TEXT).from(3),
-                        ])),
-                    ),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: DESCRIBE_CONFIGS, key: 32;
+    request: describe_configs_request::DescribeConfigsRequest, versions: 0..=4, flexible_from: 4 {
+        resources: [DescribeConfigsResource {
+            resource_type: I8;
+            resource_name: TEXT;
+            configuration_keys: [TEXT], nullable;
+        }];
+        include_synonyms: BOOL, from 1;
+        include_documentation: BOOL, from 3;
+    }
+    response: describe_configs_response::DescribeConfigsResponse, versions: 1..=4, flexible_from: 4 {
+        throttle_time_ms: I32;
+        results: [DescribeConfigsResult {
+            error_code: I16;
+            error_message: TEXT, nullable;
+            resource_type: I8;
+            resource_name: TEXT;
+            configs: [DescribeConfigsResourceResult {
+                name: TEXT;
+                value: TEXT, nullable;
+                read_only: BOOL;
+                config_source: I8;
+                is_sensitive: BOOL;
+                synonyms: [DescribeConfigsSynonym {
+                    name: TEXT;
+                    value: TEXT, nullable;
+                    source: I8;
+                }];
+                config_type: I8, from 3;
+                documentation: TEXT, nullable, from 3;
+            }];
+        }];
+    }
+}
 
-pub(super) static ALTER_CONFIGS: Api = api(
-    33,
-    message(
-        0,
-        2,
-        2,
-        structure::<m::alter_configs_request::AlterConfigsRequest>(&[
-            field(
-                "resources",
-                array(&structure::<m::alter_configs_request::AlterConfigsResource>(&[
-                    field("resource_type", I8),
-                    field("resource_name", TEXT),
-                    field(
-                        "configs",
-                        array(&structure::<m::alter_configs_request::AlterableConfig>(&[
-                            field("name", TEXT),
-                            field("value", NULLABLE_TEXT),
-                        ])),
-                    ),
-                ])),
-            ),
-            field("validate_only", BOOL),
-        ]),
-    ),
-    message(
-        0,
-        2,
-        2,
-        structure::<m::alter_configs_response::AlterConfigsResponse>(&[
-            field("throttle_time_ms", I32),
-            field(
-                "responses",
-                array(&structure::<m::alter_configs_response::AlterConfigsResourceResponse>(&[
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT),
-                    field("resource_type", I8),
-                    field("resource_name", TEXT),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: ALTER_CONFIGS, key: 33;
+    request: alter_configs_request::AlterConfigsRequest, versions: 0..=2, flexible_from: 2 {
+        resources: [AlterConfigsResource {
+            resource_type: I8;
+            resource_name: TEXT;
+            configs: [AlterableConfig {
+                name: TEXT;
+                value: TEXT, nullable;
+            }];
+        }];
+        validate_only: BOOL;
+    }
+    response: alter_configs_response::AlterConfigsResponse, versions: 0..=2, flexible_from: 2 {
+        throttle_time_ms: I32;
+        responses: [AlterConfigsResourceResponse {
+            error_code: I16;
+            error_message: TEXT, nullable;
+            resource_type: I8;
+            resource_name: TEXT;
+        }];
+    }
+}
 
-pub(super) static CREATE_PARTITIONS: Api = api(
-    37,
-    message(
-        0,
-        3,
-        2,
-        structure::<m::create_partitions_request::CreatePartitionsRequest>(&[
-            field(
-                "topics",
-                array(&structure::<m::create_partitions_request::CreatePartitionsTopic>(&[
-                    field("name", TEXT),
-                    field("count", I32),
-                    field(
-                        "assignments",
-                        nullable_array(
-                            &structure::<m::create_partitions_request::CreatePartitionsAssignment>(&[field(
-                                "broker_ids",
-                                array(&I32),
-                            )]),
-                        ),
-                    ),
-                ])),
-            ),
-            field("timeout_ms", I32),
-            field("validate_only", BOOL),
-        ]),
-    ),
-    message(
-        0,
-        3,
-        2,
-        structure::<m::create_partitions_response::CreatePartitionsResponse>(&[
-            field("throttle_time_ms", I32),
-            field(
-                "results",
-                array(&structure::<m::create_partitions_response::CreatePartitionsTopicResult>(&[
-                    field("name", TEXT),
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: CREATE_PARTITIONS, key: 37;
+    request: create_partitions_request::CreatePartitionsRequest, versions: 0..=3, flexible_from: 2 {
+        topics: [CreatePartitionsTopic {
+            name: TEXT;
+            count: I32;
+            assignments: [CreatePartitionsAssignment {
+                broker_ids: [I32];
+            }], nullable;
+        }];
+        timeout_ms: I32;
+        validate_only: BOOL;
+    }
+    response: create_partitions_response::CreatePartitionsResponse, versions: 0..=3, flexible_from: 2 {
+        throttle_time_ms: I32;
+        results: [CreatePartitionsTopicResult {
+            name: TEXT;
+            error_code: I16;
+            error_message: TEXT, nullable;
+        }];
+    }
+}
 
-pub(super) static INCREMENTAL_ALTER_CONFIGS: Api = api(
-    44,
-    message(
-        0,
-        1,
-        1,
-        structure::<m::incremental_alter_configs_request::IncrementalAlterConfigsRequest>(&[
-            field(
-                "resources",
-                array(&structure::<m::incremental_alter_configs_request::AlterConfigsResource>(&[
-                    field("resource_type", I8),
-                    field("resource_name", TEXT),
-                    field(
-                        "configs",
-                        array(&structure::<m::incremental_alter_configs_request::AlterableConfig>(&[
-                            field("name", TEXT),
-                            field("config_operation", I8),
-                            field("value", NULLABLE_TEXT),
-                        ])),
-                    ),
-                ])),
-            ),
-            field("validate_only", BOOL),
-        ]),
-    ),
-    message(
-        0,
-        1,
-        1,
-        structure::<m::incremental_alter_configs_response::IncrementalAlterConfigsResponse>(&[
-            field("throttle_time_ms", I32),
-            field(
-                "responses",
-                array(&structure::<m::incremental_alter_configs_response::AlterConfigsResourceResponse>(&[
-                    field("error_code", I16),
-                    field("error_message", NULLABLE_TEXT),
-                    field("resource_type", I8),
-                    field("resource_name", TEXT),
-                ])),
-            ),
-        ]),
-    ),
-);
+api! {
+    name: INCREMENTAL_ALTER_CONFIGS, key: 44;
+    request: incremental_alter_configs_request::IncrementalAlterConfigsRequest,
+    versions: 0..=1, flexible_from: 1 {
+        resources: [AlterConfigsResource {
+            resource_type: I8;
+            resource_name: TEXT;
+            configs: [AlterableConfig {
+                name: TEXT;
+                config_operation: I8;
+                value: TEXT, nullable;
+            }];
+        }];
+        validate_only: BOOL;
+    }
+    response: incremental_alter_configs_response::IncrementalAlterConfigsResponse,
+    versions: 0..=1, flexible_from: 1 {
+        throttle_time_ms: I32;
+        responses: [AlterConfigsResourceResponse {
+            error_code: I16;
+            error_message: TEXT, nullable;
+            resource_type: I8;
+            resource_name: TEXT;
+        }];
+    }
+}
