@@ -20,7 +20,7 @@ pub(super) fn remember_configured_store(config: &BrokerConfig) {
 
 /// Also creates the data directory.
 pub(super) fn store_url(config: &BrokerConfig) -> Result<String, Problem> {
-    std::fs::create_dir_all(&config.data).map_err(|error| unusable(config, &error))?;
+    towpath_env::files::create_private_folder(&config.data).map_err(|error| unusable(config, &error))?;
     if let Some(url) = &config.store {
         return Ok(url.clone());
     }

@@ -1,12 +1,39 @@
-//! Open files of the process, sockets included: their number and their limit.
+//! The files of the process: the number and the limit of open ones, sockets included, and who may read new ones.
 
+use std::fs::{self, Permissions};
 use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
 
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Where the system lists the open files of the calling process.
 const OPEN: &str = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
+
+/// Creates a folder for records or secrets, and closes it to all other users. A folder that has content keeps its mode,
+/// because other programs may already depend on it. So does a folder to which its owner has restricted the access.
+pub fn create_private_folder(folder: &Path) -> io::Result<()> {
+    const OTHERS: u32 = 0o007;
+    const STICKY: u32 = 0o1000;
+    let folder = std::path::absolute(folder)?;
+    let first_new = folder.ancestors().take_while(|path| !path.exists()).last().map(Path::to_owned);
+    fs::create_dir_all(&folder)?;
+    // The root of a volume has `lost+found`.
+    let is_empty =
+        fs::read_dir(&folder)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"));
+    let outermost = first_new.as_deref().unwrap_or(&folder);
+    let mode = |path: &Path| path.metadata().map_or(0, |metadata| metadata.mode());
+    let is_restricted =
+        folder.ancestors().take(2).chain(outermost.parent()).any(|path| mode(path) & OTHERS == 0);
+    if is_empty && !is_restricted && mode(&folder) & STICKY == 0 {
+        for path in folder.ancestors().take_while(|path| path.starts_with(outermost)) {
+            // Only the owner may change a mode. Another owner, such as Kubernetes, has chosen the present one.
+            let _ = fs::set_permissions(path, Permissions::from_mode(0o700));
+        }
+    }
+    Ok(())
+}
 
 /// Raises the soft limit to the hard one, as the runtimes of Go and Java do. The usual soft limit of 1,024
 /// protects callers of `select`, and nothing here calls it.
@@ -66,5 +93,24 @@ mod tests {
     fn only_emfile_and_enfile_count_as_exhausted() {
         assert!(is_exhausted(&Errno::MFILE.into()) && is_exhausted(&Errno::NFILE.into()));
         assert!(!is_exhausted(&Errno::CONNREFUSED.into()));
+    }
+
+    #[test]
+    fn only_a_new_or_empty_folder_is_closed_to_other_users() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for (name, mode) in
+            [("", 0o755), ("empty", 0o755), ("used", 0o755), ("used/old", 0o755), ("team", 0o750)]
+        {
+            fs::create_dir_all(path(name)).unwrap();
+            fs::set_permissions(path(name), Permissions::from_mode(mode)).unwrap();
+        }
+        for name in ["new/store", "empty", "used", "team", "team/store"] {
+            create_private_folder(&path(name)).unwrap();
+        }
+        let mode = |name: &str| path(name).metadata().unwrap().mode() & 0o777;
+        assert_eq!(["new", "empty", "used", "team", ""].map(mode), [0o700, 0o700, 0o755, 0o750, 0o755]);
+        fs::create_dir(path("team/other")).unwrap();
+        assert_eq!(mode("team/store"), mode("team/other"));
     }
 }

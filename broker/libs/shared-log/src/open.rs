@@ -109,7 +109,7 @@ async fn open_folder(folder: PathBuf) -> Result<Arc<dyn ObjectStore>, StoreError
         let fix = "use a directory that this user may write to, on a disk with free space";
         Problem::new(format!("store directory {}: {error}", folder.display()), fix)
     };
-    tokio::fs::create_dir_all(&folder).await.map_err(failed)?;
+    towpath_env::files::create_private_folder(&folder).map_err(failed)?;
     let store = folder::Folder::new(&folder).map_err(|error| failed(std::io::Error::other(error)))?;
     Ok(Arc::new(store))
 }

@@ -151,6 +151,9 @@ impl Backend for Embedded {
 
     async fn create(&self, name: &Name, creation: Creation) -> Result<Version> {
         let (Creation { schema, spec, properties }, location) = (creation, self.location(name));
+        if let Some(folder) = self.warehouse.strip_prefix("file://") {
+            towpath_env::files::create_private_folder(folder.as_ref())?;
+        }
         let (store, path) = self.storage.resolve(&location).await?;
         // Maintenance deletes the files that the table does not refer to.
         if store.list(Some(&path)).try_next().await?.is_some() && self.versions(name).await?.is_empty() {

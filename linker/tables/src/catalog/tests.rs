@@ -1,6 +1,7 @@
 //! The commit protocol against catalogs that fail, and the REST client against a server on loopback.
 
 use std::collections::VecDeque;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use axum::Json;
@@ -152,6 +153,17 @@ async fn the_embedded_catalog_leaves_foreign_files_and_copies_alone() {
     storage.put("s3://lake/ns/copy/metadata/v2.metadata.json", metadata).await.unwrap();
     assert!(lake.catalog.load("ns.copy").await.err().unwrap().message.contains("cannot be relocated"));
     assert_eq!(lake.catalog.load("ns.../t").await.err().unwrap().kind, ErrorKind::Rejected);
+}
+
+#[tokio::test]
+async fn a_new_warehouse_is_closed_to_other_users() {
+    let (lake, folder) = (Lake::new(), tempfile::tempdir().unwrap());
+    std::fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o755)).unwrap();
+    let warehouse = folder.path().join("lake");
+    let catalog =
+        Catalog::embedded(lake.catalog.clients.host.clone(), &format!("file://{}", warehouse.display()));
+    crate::Writer::open(catalog.unwrap(), crate::fixture::rules(RAW)).await.unwrap();
+    assert_eq!(warehouse.metadata().unwrap().permissions().mode() & 0o777, 0o700);
 }
 
 pub(super) async fn listen(router: axum::Router) -> String {
