@@ -73,6 +73,21 @@ class Rendering(unittest.TestCase):
         for private in ["s3://", "AWS_", "signing", '"secretName": "s"']:
             self.assertNotIn(private, json.dumps(objects))
 
+    def test_only_the_service_mounts_its_signing_key_and_tokens(self) -> None:
+        objects = list(yaml.safe_load_all(output("helm", "template", "t", *HELM, "--set=backup.to=s3://c/p")))
+        specs = [it["spec"] for it in objects if it["kind"] == "StatefulSet"]
+        specs += [it["spec"]["jobTemplate"]["spec"] for it in objects if it["kind"] == "CronJob"]
+        hidden = {}
+        for pod in (spec["template"] for spec in specs):
+            (volume,) = (it for it in pod["spec"]["volumes"] if it["name"] == "secrets")
+            sources = volume.get("projected", {}).get("sources", [{}])
+            paths = {item["path"] for item in sources[-1].get("downwardAPI", {}).get("items", [])}
+            hidden[pod["metadata"]["labels"]["app.kubernetes.io/component"]] = paths
+        of_service = {"signing.key", "approver.token", "operator.token", "viewer.token", "worker.token"}
+        self.assertEqual(hidden["linker"], {"admin.password", "broker.password"})
+        self.assertEqual(hidden["broker"], of_service)
+        self.assertEqual(hidden["backup"], of_service | {"admin.password", "broker.password", "towpath.password"})
+
     def test_the_workers_of_the_compose_file_get_neither_the_store_nor_the_signing_key(self) -> None:
         variables = [f"SOURCE={SOURCE}", "TOWPATH_TOKEN=t", "TOWPATH_SIGNING_KEY=k"]
         render = ["docker-compose", "--file=packaging/compose/compose.yaml", "config"]

@@ -38,6 +38,38 @@ topologySpreadConstraints:
   {{- end }}
 {{- end }}
 
+{{/*
+The main Secret, without the keys of other components. The Secret can have further keys, so its own source cannot list
+`items`. A later source replaces the files of an earlier one, here by the pod's name.
+*/}}
+{{- define "towpath.secrets" -}}
+{{- $values := .root.Values }}
+{{- $ofService := list "signing.key" "approver.token" "operator.token" "viewer.token" "worker.token" }}
+{{- $ofBrokers := list "admin.password" "broker.password" }}
+{{- $hidden := $ofBrokers }}
+{{- $own := $values.linker }}
+{{- if eq .component "broker" }}
+{{- $hidden = $ofService }}
+{{- $own = $values.brokers }}
+{{- else if eq .component "backup" }}
+{{- $hidden = concat $ofService $ofBrokers (list "towpath.password") }}
+{{- $own = $values.backup }}
+{{- end -}}
+- name: secrets
+  projected:
+    defaultMode: 0440
+    sources:
+      - secret:
+          name: {{ required "the pods need passwords; fix: set secret (see values.yaml)" $values.secret }}
+      - downwardAPI:
+          items:
+            {{- range $hidden }}
+            {{- if not (contains (printf "/run/secrets/towpath/%s" .) (toJson (list $own $values.sources))) }}
+            - { path: {{ . }}, fieldRef: { fieldPath: metadata.name } }
+            {{- end }}
+            {{- end }}
+{{- end }}
+
 {{/* Ends with the list of volumes, so that a pod can append to it. */}}
 {{- define "towpath.pod" -}}
 {{- $values := .root.Values -}}
@@ -49,10 +81,7 @@ terminationGracePeriodSeconds: 480
 volumes:
   - name: config
     configMap: { name: {{ .root.Release.Name }}-{{ .component }} }
-  - name: secrets
-    secret:
-      secretName: {{ required "the pods need passwords; fix: set secret (see values.yaml)" $values.secret }}
-      defaultMode: 0440
+  {{- include "towpath.secrets" . | nindent 2 }}
   {{- with $values.tlsSecret }}
   - name: tls
     secret: { secretName: {{ . }}, defaultMode: 0440 }

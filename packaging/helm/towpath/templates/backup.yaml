@@ -27,9 +27,7 @@ spec:
           enableServiceLinks: false
           {{- include "towpath.securityAndSpread" (dict "root" . "component" "backup") | nindent 10 }}
           # The environment can name a file of this Secret as a store's credentials.
-          volumes:
-            - name: secrets
-              secret: { secretName: {{ .Values.secret }}, defaultMode: 0440 }
+          volumes: {{- include "towpath.secrets" (dict "root" . "component" "backup") | nindent 12 }}
           containers:
             - name: backup
               {{- include "towpath.image" . | nindent 14 }}
