@@ -81,7 +81,7 @@ impl Prepared {
         for cluster in config.clusters.values_mut() {
             cluster.pin = Default::default();
         }
-        std::fs::create_dir_all(&config.data).map_err(|error| LinkerError::Config {
+        towpath_env::files::create_private_folder(&config.data).map_err(|error| LinkerError::Config {
             place: format!("data: {}", config.data.display()),
             problem: error.to_string(),
             fix: "specify a directory that the service may write to".into(),
@@ -185,6 +185,7 @@ impl Prepared {
             budgets: budgets.clone(),
             connections: Connections::new(shared.config.clone(), self.table_env.clone()),
             env: self.table_env,
+            data: shared.config.data.clone(),
             journal: shared.journal.clone(),
             store: shared.store.clone(),
             families: shared.families.clone(),

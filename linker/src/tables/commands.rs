@@ -270,6 +270,7 @@ impl Execution {
             return Ok(dry("would continue reading the topic"));
         }
         let table = &*self.table;
+        table.crashes.reset();
         let mut turn = table.turn().await;
         let writer = turn.writer().await?;
         if self.request.allows(Risk::Gap) {

@@ -6,6 +6,7 @@ mod apply;
 mod batches;
 mod commands;
 mod connections;
+mod crashes;
 mod diff;
 mod erasure;
 mod metrics;
@@ -19,6 +20,7 @@ mod topic;
 mod translate;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -56,6 +58,8 @@ const SCANS_MAX: usize = 2;
 pub(crate) struct Context {
     pub env: Env,
     pub journal: Journal,
+    /// The service's local folder.
+    pub data: PathBuf,
     pub store: Arc<dyn ObjectStore>,
     pub families: Families,
     pub connections: Connections,

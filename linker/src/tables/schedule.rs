@@ -72,6 +72,8 @@ pub(super) struct Schedule {
 struct Attempts {
     began: Option<Duration>,
     is_requested: bool,
+    /// Whether an attempt has succeeded since the service's start. See [`super::crashes`].
+    has_succeeded: bool,
     not_before: Duration,
     failures: u32,
     error: Option<Error>,
@@ -158,7 +160,7 @@ impl ManagedTable {
         // The table must keep writing while a command compares it, so these jobs do not wait for their locks.
         let scanning = matches!(job, Job::Erase | Job::Sample).then(|| self.scanning.try_lock());
         let permit = (job == Job::Erase).then(|| self.permits.scans.try_acquire());
-        {
+        let is_first = {
             let mut observed = self.observed.lock();
             let attempts = observed.schedule.of(job);
             if matches!(scanning, Some(Err(_))) || matches!(permit, Some(Err(_))) {
@@ -166,8 +168,17 @@ impl ManagedTable {
                 return;
             }
             (attempts.began, attempts.is_requested) = (Some(began), false);
-        }
-        let result = caught(self.execute(job)).await.unwrap_or_else(|why| Err(panicked(&why)));
+            !attempts.has_succeeded
+        };
+        let result = match is_first.then(|| self.crashes.begin(job.name())).transpose() {
+            Ok(_first_attempt) => {
+                let result = caught(self.execute(job)).await.unwrap_or_else(|why| Err(panicked(&why)));
+                // A job that could not reach its cluster or catalog has not met its records yet.
+                self.observed.lock().schedule.of(job).has_succeeded |= result.is_ok();
+                result
+            }
+            Err(set_aside) => Err(set_aside),
+        };
         self.report(job, &result).await;
     }
 

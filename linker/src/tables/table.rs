@@ -21,6 +21,7 @@ use towpath_tables::{
 };
 
 use super::connections::rules;
+use super::crashes::Crashes;
 use super::registry::{SchemaCache, TopicSchemas};
 use super::schedule::Job;
 use super::status::Observed;
@@ -43,6 +44,7 @@ pub(crate) struct ManagedTable {
     pub(super) changed: Notify,
     /// All erasure requests up to this number.
     pub(super) erasures: Mutex<Option<(u64, Erasures)>>,
+    pub(super) crashes: Crashes,
     schemas: SchemaCache,
     ledger: OnceCell<Ledger>,
 }
@@ -59,6 +61,7 @@ impl ManagedTable {
         let (writer, scanning, observed, changed, erasures, schemas, ledger) = Default::default();
         ManagedTable {
             name: name.to_owned(),
+            crashes: Crashes::new(&context.data, name),
             context,
             permits,
             writer,

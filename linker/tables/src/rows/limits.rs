@@ -12,6 +12,12 @@ pub(super) const VALUE_DEPTH_MAX: usize = 64;
 pub(super) const TREE_BYTES_MAX: usize = 1 << 20;
 /// Includes the schemas that it references.
 pub(super) const SCHEMA_BYTES_MAX: usize = 4 << 20;
+/// Of a Protobuf schema and of its imports. A stack overflow in the compiler would end the whole service.
+pub(super) const SCHEMA_DEPTH_MAX: usize = 64;
+/// A compiler copies the name of a namespace or a message into the full name of everything in it.
+pub(super) const SCHEMA_NAMES_BYTES_MAX: usize = 16 << 20;
+/// The Protobuf compiler follows every path of public imports, so its time can double with each such file.
+pub(super) const REEXPORTING_FILES_MAX: usize = 10;
 /// Deeper values are stored as JSON. A level takes three levels in the table's metadata, whose readers limit
 /// nesting too.
 pub(super) const COLUMN_DEPTH_MAX: usize = 20;

@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::Value;
 
 use crate::rows::SchemaText;
-use crate::rows::limits::{COLUMN_DEPTH_MAX, FieldCount};
+use crate::rows::limits::{COLUMN_DEPTH_MAX, FieldCount, SCHEMA_NAMES_BYTES_MAX};
 use crate::rows::logical::{Logical, Typing, unit_of};
 use crate::rows::shape::{Leaf, Member, Shape, join};
 
@@ -54,12 +54,31 @@ pub(in crate::rows) struct Types {
     named: HashMap<String, usize>,
 }
 
+/// Any string can be a name, into which a parser copies the longest namespace around it.
+fn names_bytes_of(json: &Value, namespace_bytes: usize) -> usize {
+    match json {
+        Value::String(_) => namespace_bytes,
+        Value::Array(items) => items.iter().map(|item| names_bytes_of(item, namespace_bytes)).sum(),
+        Value::Object(fields) => {
+            let own = ["name", "namespace"].into_iter().filter_map(|key| json[key].as_str());
+            let longest = own.map(str::len).fold(namespace_bytes, usize::max);
+            fields.values().map(|value| names_bytes_of(value, longest)).sum()
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => 0,
+    }
+}
+
 impl Types {
     pub fn parse(schema: &SchemaText, typing: Typing) -> Result<(Types, Shape), String> {
         let mut types = Types { typing, ..Types::default() };
+        let mut names_bytes = 0;
         for text in schema.references.iter().map(|(_, text)| text).chain([&schema.text]) {
             // `serde_json` limits the nesting, and with it the recursion below.
             let json: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            names_bytes += names_bytes_of(&json, 0);
+            if names_bytes > SCHEMA_NAMES_BYTES_MAX {
+                return Err(format!("its full names take more than {SCHEMA_NAMES_BYTES_MAX} bytes"));
+            }
             types.root = types.read(&json, "")?;
         }
         let shape = types.shape(types.root, &mut Vec::new(), &mut FieldCount::default())?;
@@ -300,4 +319,23 @@ fn decimal(json: &Value) -> Option<Leaf> {
     let scale = u8::try_from(json["scale"].as_i64().unwrap_or(0)).ok()?;
     (json["logicalType"] == "decimal" && precision > 0 && scale <= precision)
         .then_some(Leaf::Decimal { precision, scale })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::rows::SchemaKind;
+
+    #[test]
+    fn a_long_namespace_is_not_copied_into_thousands_of_names() {
+        let types =
+            (0..8_000).map(|number| json!({ "type": "fixed", "name": format!("f{number}"), "size": 1 }));
+        let field = json!({ "name": "any", "type": Vec::from_iter(types) });
+        let record =
+            json!({ "type": "record", "name": "R", "namespace": "n".repeat(400_000), "fields": [field] });
+        let schema = SchemaText { kind: SchemaKind::Avro, text: record.to_string(), references: Vec::new() };
+        assert!(Types::parse(&schema, Typing::Declared).err().unwrap().contains("full names"));
+    }
 }

@@ -24,6 +24,8 @@ pub(super) struct Reader {
 
 impl Reader {
     pub fn new(schema: &SchemaText) -> Result<Reader, String> {
+        // The library has no limits.
+        Types::parse(schema, Typing::Declared)?;
         let parse = |text: &str| {
             serde_json::from_str::<Json>(text).map(encoding_only).map_err(|error| error.to_string())
         };

@@ -1,13 +1,17 @@
 //! Compiles a Protobuf schema with its imports, and finds the message that a record names.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
+use super::measure;
 use crate::rows::SchemaText;
 use crate::rows::input::zigzag;
-use crate::rows::limits::{Fault, VALUE_DEPTH_MAX};
+use crate::rows::limits::{
+    Fault, REEXPORTING_FILES_MAX, SCHEMA_DEPTH_MAX, SCHEMA_NAMES_BYTES_MAX, VALUE_DEPTH_MAX,
+};
 
 const MAIN_FILE: &str = "registry-schema.proto";
 
@@ -90,13 +94,51 @@ const IMPLIED_FILES: [(&str, &str); 20] = [
 ];
 
 /// Never reads the file system.
-struct Sources(HashMap<String, String>);
+struct Sources {
+    texts: HashMap<String, String>,
+    parsed: RefCell<Parsed>,
+}
+
+/// The measures of the files so far. The compiler resolves a file only after it has been measured.
+#[derive(Default)]
+struct Parsed {
+    /// How many imports lead to each file. The compiler recurses into imports.
+    depths: HashMap<String, usize>,
+    names_bytes: usize,
+    reexporting_files: usize,
+}
+
+impl Sources {
+    fn parse(&self, name: &str, text: &str) -> Result<File, protox::Error> {
+        let mut parsed = self.parsed.borrow_mut();
+        let depth = parsed.depths.get(name).copied().unwrap_or(0);
+        if depth > SCHEMA_DEPTH_MAX || measure::is_nested_beyond(text, SCHEMA_DEPTH_MAX) {
+            return Err(protox::Error::new(format!("it is nested more than {SCHEMA_DEPTH_MAX} levels deep")));
+        }
+        let file = File::from_source(name, text)?;
+        let descriptor = file.file_descriptor_proto();
+        parsed.depths.extend(descriptor.dependency.iter().map(|import| (import.clone(), depth + 1)));
+        parsed.names_bytes += measure::names_bytes(descriptor);
+        parsed.reexporting_files += usize::from(!descriptor.public_dependency.is_empty());
+        if parsed.names_bytes > SCHEMA_NAMES_BYTES_MAX {
+            return Err(protox::Error::new(format!(
+                "its full names take more than {SCHEMA_NAMES_BYTES_MAX} bytes"
+            )));
+        }
+        if parsed.reexporting_files > REEXPORTING_FILES_MAX {
+            return Err(protox::Error::new(format!(
+                "more than {REEXPORTING_FILES_MAX} of its files have `import public`"
+            )));
+        }
+        Ok(file)
+    }
+}
 
 impl FileResolver for Sources {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
         GoogleFileResolver::new().open_file(name).or_else(|missing| {
-            if let Some(text) = self.0.get(name) {
-                return File::from_source(name, text);
+            if let Some(text) = self.texts.get(name) {
+                return self.parse(name, text);
             }
             let (_, body) = IMPLIED_FILES.iter().find(|(implied, _)| *implied == name).ok_or(missing)?;
             let package = name.rsplit_once('/').unwrap_or_default().0.replace('/', ".");
@@ -112,8 +154,9 @@ pub(in crate::rows) struct ProtoFile {
 }
 
 pub(in crate::rows) fn compile(schema: &SchemaText) -> Result<ProtoFile, String> {
-    let sources = schema.references.iter().cloned().chain([(MAIN_FILE.to_owned(), schema.text.clone())]);
-    let mut compiler = protox::Compiler::with_file_resolver(Sources(sources.collect()));
+    let texts = schema.references.iter().cloned().chain([(MAIN_FILE.to_owned(), schema.text.clone())]);
+    let mut compiler =
+        protox::Compiler::with_file_resolver(Sources { texts: texts.collect(), parsed: RefCell::default() });
     compiler.open_file(MAIN_FILE).map_err(|error| error.to_string())?;
     let mut descriptor = compiler.descriptor_pool().get_file_by_name(MAIN_FILE).ok_or("it is empty")?;
     while let Some(imported) = reexported_file(&descriptor)? {
@@ -176,6 +219,63 @@ mod tests {
         let imports = IMPLIED_FILES.map(|(name, _)| format!("import '{name}';")).concat();
         let message = "message M { confluent.type.Variant v = 1 [(confluent.field_meta) = { rules: [{ name: 'r' }] }]; }";
         let text = format!("syntax = 'proto3'; {imports} {message}");
+        assert_eq!(
+            compile(&SchemaText { kind: SchemaKind::Protobuf, text, references: Vec::new() }).err(),
+            None
+        );
+    }
+
+    #[test]
+    fn no_nesting_overflows_the_stack() {
+        const LEVELS: usize = 20_000;
+        let option =
+            "import 'google/protobuf/descriptor.proto'; message N { N n = 1; repeated N r = 2; int32 i = 3; }
+                      extend google.protobuf.FileOptions { N o = 50000; }";
+        let nested = |open: &str, close: &str| open.repeat(LEVELS) + &close.repeat(LEVELS);
+        for body in [
+            format!("{option} option (o) = {{ {} }};", nested("n {", "}")),
+            format!("{option} option (o) = {{ {} }};", nested("n <", ">")),
+            format!("{option} option (o) = {{ {} }};", nested("r: [{", "}]")),
+            format!("{option} option (o) = {{ {} }};", nested("n { # }\n", "}")),
+            format!("{option} option (o){}.i = 1;", " . n".repeat(LEVELS)),
+            nested("message M { /* } */ reserved '}\\'}'; // }\n", "}"),
+        ] {
+            let text = format!("syntax = 'proto3'; {body}");
+            let error =
+                compile(&SchemaText { kind: SchemaKind::Protobuf, text, references: Vec::new() }).err();
+            assert!(error.unwrap().contains("nested more than"), "{body:.200}");
+        }
+        let importing = |number: usize| format!("syntax = 'proto3'; import '{}.proto';", number + 1);
+        let references = (1..1_000).map(|number| (format!("{number}.proto"), importing(number))).collect();
+        let error = compile(&SchemaText { kind: SchemaKind::Protobuf, text: importing(0), references }).err();
+        assert!(error.unwrap().contains("nested more than"));
+    }
+
+    #[test]
+    fn a_small_schema_cannot_keep_the_compiler_busy() {
+        let error = |text: String, references| {
+            let text = format!("syntax = 'proto3'; {text}");
+            compile(&SchemaText { kind: SchemaKind::Protobuf, text, references }).err().unwrap()
+        };
+        let fields = String::from_iter((1..15_000).map(|number| format!("int32 f{number} = {number};")));
+        assert!(
+            error(format!("message {} {{ {fields} }}", "M".repeat(400_000)), Vec::new())
+                .contains("full names")
+        );
+
+        let import = |kind: &str, number: usize| format!("import {kind} '{number}.proto';");
+        let file = |number: usize| {
+            let imports = String::from_iter((number + 1..50).take(2).map(|next| import("public", next)));
+            (format!("{number}.proto"), format!("syntax = 'proto3'; {imports}"))
+        };
+        let last_first = (0..50).rev().map(|number| import("", number)).collect();
+        assert!(error(last_first, (0..50).map(file).collect()).contains("`import public`"));
+    }
+
+    #[test]
+    fn a_schema_at_the_limit_of_nesting_compiles() {
+        let comment = format!("// {0}\n/* {0} */ option java_package = '{0}';", "{.a".repeat(500));
+        let text = format!("syntax = 'proto3'; {comment} {}{}", "message M {".repeat(31), "}".repeat(31));
         assert_eq!(
             compile(&SchemaText { kind: SchemaKind::Protobuf, text, references: Vec::new() }).err(),
             None

@@ -2,6 +2,7 @@
 
 pub(super) mod decimal;
 mod files;
+mod measure;
 mod schema;
 mod untyped;
 
