@@ -14,7 +14,7 @@ const DEPENDENCIES: [(&str, &[&str]); 21] = [
     ("towpath-commit-metadata", &[]),
     ("towpath-env", &[]),
     ("towpath-http", &["towpath-env"]),
-    ("towpath-wire", &["towpath-env"]),
+    ("towpath-wire", &["towpath-acl", "towpath-env"]),
     ("towpath-shared-log", &["towpath-env"]),
     (
         "towpath-broker",

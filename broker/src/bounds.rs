@@ -24,6 +24,7 @@ const LEAST: &[(&str, &str, u64)] = &[
     ("limits", "inflight_produces_max", 1),
     ("limits", "inflight_fetch_bytes_max", KIB),
     ("limits", "fetch_bytes_max", KIB),
+    ("limits", "partitions_max", 1),
     ("limits", "idle_timeout_ms", 1),
     ("limits", "frame_timeout_ms", 1),
     ("limits", "write_timeout_ms", 1),

@@ -30,6 +30,7 @@ use towpath_wire::client::{Mechanism, Protocol};
 
 use self::process::Process;
 use crate::api::Dispatch;
+use crate::api::cost;
 use crate::api::fetch::session::FetchSessions;
 use crate::api::produce::lingering::await_kafkajs_producers;
 use crate::background::{Background, Panicked};
@@ -392,6 +393,7 @@ async fn open(
     let metadata = Metadata::open_with(checked_store.clone(), env.clone(), config.node_id, options);
     let metadata = with_progress(&env, metadata, report);
     let metadata = metadata.await.map_err(|error| error.problem())?;
+    Authorizer::check_omission(&config, &metadata.image())?;
     // Other brokers and the next start name this one by its first listener.
     let (host, port) = endpoints[0].advertised.clone();
     // First, so that a start that must fail does not fence the broker that runs.
@@ -438,7 +440,7 @@ async fn open(
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
             .map_err(bug)?;
     let handover = Arc::new(Handover::new(env.clone(), cluster.is_some().then(|| metadata.clone())));
-    let forwarding = Arc::new(Forwarding::open(&config.sources, &metadata.image(), stores, &env)?);
+    let forwarding = Arc::new(Forwarding::open(&config, &metadata.image(), stores, &env)?);
     let transactions = Transactions::open(
         partitions.clone(),
         cluster.clone(),
@@ -490,11 +492,7 @@ async fn open(
             metrics.clone(),
         ),
         fetch_budget: ByteBudget::new(limits.inflight_fetch_bytes_max, metrics.fetch_bytes_inflight.clone()),
-        // One request at its limit must fit.
-        decoded_budget: ByteBudget::new(
-            limits.inflight_decoded_bytes_max.max(limits.decoded_bytes_max),
-            metrics.decoded_bytes_inflight.clone(),
-        ),
+        cost_budget: cost::budget(limits, metrics.decoded_bytes_inflight.clone()),
         objects,
         quotas: Arc::new(quotas),
         refusals: Arc::default(),

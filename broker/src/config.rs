@@ -51,7 +51,9 @@ pub struct BrokerConfig {
     /// linking service's private requests.
     pub trust_network: bool,
     /// `acls` authorizes requests by ACLs, and `none` allows all requests (Kafka's `authorizer.class.name`).
-    pub authorizer: AuthorizerKind,
+    /// If unset, the broker allows all requests, but does not serve a restored store with ACLs to other hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub authorizer: Option<AuthorizerKind>,
     /// Principals that may perform all operations regardless of ACLs, for example `User:admin` (Kafka's
     /// `super.users`).
     pub super_users: Vec<Principal>,
@@ -143,7 +145,7 @@ impl Default for BrokerConfig {
         BrokerConfig {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9092)),
             trust_network: false,
-            authorizer: AuthorizerKind::None,
+            authorizer: None,
             super_users: Vec::new(),
             allow_everyone_if_no_acl_found: false,
             link_principals: Vec::new(),
@@ -178,6 +180,10 @@ impl Default for BrokerConfig {
 }
 
 impl BrokerConfig {
+    pub(crate) fn has_authorizer(&self) -> bool {
+        self.authorizer == Some(AuthorizerKind::Acls)
+    }
+
     /// The configuration of the storage, with what follows from the broker's own keys.
     pub fn storage(&self) -> StorageConfig {
         StorageConfig {
@@ -230,11 +236,14 @@ pub struct Limits {
     /// The maximum memory that one decoded request may use in addition to its own bytes. The broker rejects a
     /// request that needs more.
     pub decoded_bytes_max: usize,
-    /// The maximum memory of all decoded requests in progress; further requests wait. Requests of up to 16
-    /// KiB, and requests that wait for a rebalance, do not count. Metric: `decoded_bytes_inflight`.
+    /// The maximum memory for handling one principal's Fetch requests, and separately for its other requests and their
+    /// responses. All principals together get three times as much. The broker estimates the memory from the topics,
+    /// partitions and names in a request. A request waits for room, and is rejected if it alone exceeds the limit.
+    /// Requests that need up to 512 KiB, or that wait for a rebalance, do not count. Metric: `decoded_bytes_inflight`.
     pub inflight_decoded_bytes_max: usize,
-    /// The maximum total size of the requests in progress. At the limit, the broker stops reading from
-    /// connections. Unauthenticated connections share a separate 64 MiB. Metric: `request_bytes_inflight`.
+    /// The maximum total size of one principal's requests in progress. All principals together get twice as much. At the
+    /// limit, the broker stops reading from connections.
+    /// Unauthenticated connections share a separate 64 MiB. Metric: `request_bytes_inflight`.
     ///
     /// One frame at a time may exceed the limit, so that waiting cannot become a deadlock.
     pub inflight_request_bytes_max: usize,
@@ -249,6 +258,9 @@ pub struct Limits {
     pub fetch_bytes_max: usize,
     /// The upper limit for a client's `fetch.max.wait.ms`.
     pub fetch_wait_max_ms: u64,
+    /// The maximum number of partitions in the cluster, without those of deleted topics. At the limit, the broker
+    /// rejects new topics and partitions with `POLICY_VIOLATION`. An idle partition takes about 4 KiB of memory.
+    pub partitions_max: usize,
     /// The maximum number of incremental fetch sessions (KIP-227). At the limit, the broker evicts idle or
     /// smaller sessions. Metric: `fetch_sessions`.
     pub fetch_sessions_max: usize,
@@ -282,6 +294,7 @@ impl Default for Limits {
             inflight_fetch_bytes_max: 256 * 1024 * 1024,
             fetch_bytes_max: FETCH_BYTES_MAX,
             fetch_wait_max_ms: 60_000,
+            partitions_max: 250_000,
             fetch_sessions_max: 1_000,
             fetch_session_partitions_max: 200_000,
             idle_timeout_ms: IDLE_TIMEOUT_MS,

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
 use towpath_shared_log::CheckedStore;
 
+use crate::api::cost::CostBudget;
 use crate::api::fetch::session::FetchSessions;
 use crate::api::produce::lingering::KafkaJsActivity;
 use crate::api::produce::relayed::Relays;
@@ -74,8 +75,8 @@ pub struct Shared {
     pub fetch_sessions: FetchSessions,
     /// Fetch response bytes that may be in flight.
     pub fetch_budget: Arc<ByteBudget>,
-    /// Memory that decoded requests may take together.
-    pub decoded_budget: Arc<ByteBudget>,
+    /// The memory for handling requests.
+    pub cost_budget: CostBudget,
     /// Requests to the object store.
     pub objects: ObjectMetrics,
     /// What clients may use.

@@ -15,6 +15,7 @@ use crate::metadata::config::{ConfigDef, DELETE_TOPIC_ENABLE, DELETED_TOPIC_RETE
 use crate::metadata::entry::PARTITIONS_MAX;
 use crate::metadata::entry::trash_changed::{TrashChanged, TrashStep};
 use crate::metadata::{Entry, Format, Image, Metadata, ProposeError, Rejection, TopicDeleted, TopicImage};
+use crate::security::Principal;
 use crate::shared::Shared;
 
 const PURGE_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,11 +34,13 @@ pub struct DeletedTopic {
     pub deleted_ms: i64,
     pub expires_ms: i64,
     pub link: Option<String>,
+    #[serde(skip)]
+    deleted_by: Option<String>,
 }
 
 impl DeletedTopic {
     fn entry(&self, step: TrashStep) -> Entry {
-        Entry::TrashChanged(TrashChanged { topic_id: self.id, deleted_ms: self.deleted_ms, step })
+        Entry::TrashChanged(TrashChanged::new(self.id, self.deleted_ms, step))
     }
 }
 
@@ -54,12 +57,23 @@ fn retention_ms(image: &Image) -> i64 {
     setting(image, &DELETED_TOPIC_RETENTION).or(default).and_then(|value| value.parse().ok()).unwrap_or(0)
 }
 
-/// The entry for a client's DeleteTopics request.
-pub(crate) fn deletion(image: &Image, topic: &TopicImage, now_ms: i64) -> Entry {
+/// The entry for a client's DeleteTopics request. A command that writes to the store has no principal.
+pub(crate) fn deletion(
+    image: &Image,
+    topic: &TopicImage,
+    now_ms: i64,
+    principal: Option<&Principal>,
+) -> Entry {
     if image.format == Format::V1 || retention_ms(image) == 0 || topic.name.starts_with(DRILL_PREFIX) {
         return TopicDeleted { topic_id: topic.id }.into();
     }
-    Entry::TrashChanged(TrashChanged { topic_id: topic.id, deleted_ms: now_ms, step: TrashStep::Deleted })
+    let deleted_by = principal.map(Principal::to_string);
+    Entry::TrashChanged(TrashChanged {
+        topic_id: topic.id,
+        deleted_ms: now_ms,
+        step: TrashStep::Deleted,
+        deleted_by,
+    })
 }
 
 /// The oldest deletion comes first.
@@ -78,6 +92,7 @@ pub(crate) fn list(image: &Image) -> Vec<DeletedTopic> {
             deleted_ms: trashed.deleted_ms,
             expires_ms: trashed.deleted_ms.saturating_add(retention_ms(image)),
             link: topic.active_link().map(str::to_owned),
+            deleted_by: trashed.deleted_by.clone(),
         });
     }
     topics.sort_by_key(|topic| topic.deleted_ms);
@@ -85,16 +100,25 @@ pub(crate) fn list(image: &Image) -> Vec<DeletedTopic> {
 }
 
 /// A kept partition costs as much as an idle one, so a client that keeps creating and deleting topics needs a
-/// limit. That limit has room for all topics of the cluster, because one mistake can delete them all.
+/// limit. Each principal has its own, so that no principal can push out the topics of another. That limit has room for
+/// all topics of the cluster, because one mistake can delete them all.
 pub(crate) fn due(image: &Image, mut now_ms: impl FnMut(&DeletedTopic) -> i64) -> Vec<DeletedTopic> {
     let (mut due, mut kept): (Vec<_>, Vec<_>) =
         list(image).into_iter().partition(|topic| topic.expires_ms <= now_ms(topic).max(topic.deleted_ms));
-    let limit = image.trash.iter().map(|it| it.cluster_partitions).fold(PARTITIONS_MAX as usize, usize::max);
-    let mut partitions: usize = kept.iter().map(|topic| topic.partitions).sum();
+    let mut limits: HashMap<Option<&str>, usize> = HashMap::new();
+    for trashed in image.trash.iter() {
+        let limit = limits.entry(trashed.deleted_by.as_deref()).or_insert(PARTITIONS_MAX as usize);
+        *limit = trashed.cluster_partitions.max(*limit);
+    }
+    let mut kept_partitions: HashMap<Option<String>, usize> = HashMap::new();
+    for topic in &kept {
+        *kept_partitions.entry(topic.deleted_by.clone()).or_default() += topic.partitions;
+    }
     kept.sort_by_key(|topic| topic.uploaded_bytes > 0);
     for topic in kept {
-        if partitions > limit {
-            partitions -= topic.partitions;
+        let partitions = kept_partitions.entry(topic.deleted_by.clone()).or_default();
+        if limits.get(&topic.deleted_by.as_deref()).is_some_and(|limit| *partitions > *limit) {
+            *partitions -= topic.partitions;
             due.push(topic);
         }
     }
@@ -153,8 +177,7 @@ pub(crate) async fn confirm_restores(broker: &Shared, image: &Image) -> Result<(
     if let Some(cluster) = &broker.cluster {
         cluster.propagate().await;
     }
-    let confirmed =
-        |&topic_id| Entry::TrashChanged(TrashChanged { topic_id, deleted_ms: 0, step: TrashStep::Confirmed });
+    let confirmed = |&topic_id| Entry::TrashChanged(TrashChanged::new(topic_id, 0, TrashStep::Confirmed));
     broker
         .metadata
         .propose_all(image.backups.unconfirmed_topics.iter().map(confirmed).collect())
@@ -199,7 +222,7 @@ pub async fn restore(store: &Location, name_or_id: &str, replaces: bool) -> Resu
         );
     }
     let replaced = if replaces { newer } else { None };
-    let mut entries = Vec::from_iter(replaced.map(|newer| deletion(&image, newer, store.env.now_ms())));
+    let mut entries = Vec::from_iter(replaced.map(|newer| deletion(&image, newer, store.env.now_ms(), None)));
     entries.push(topic.entry(TrashStep::Restored));
     match metadata.propose_all(entries).await {
         Ok(_) => {
@@ -238,9 +261,7 @@ mod tests {
         let created = topic("events", 1, 1);
         let topic_id = created.id;
         image.apply(&created.into()).unwrap();
-        image
-            .apply(&Entry::TrashChanged(TrashChanged { topic_id, deleted_ms: 0, step: TrashStep::Deleted }))
-            .unwrap();
+        image.apply(&Entry::TrashChanged(TrashChanged::new(topic_id, 0, TrashStep::Deleted))).unwrap();
         let mut clock = SteadyClock::default();
         let mut due = |wall_hours: i64, elapsed_hours| {
             clock.due(&image, wall_hours * 3_600_000, Duration::from_hours(elapsed_hours)).len()

@@ -1,11 +1,9 @@
 //! What clients send before they have logged in, valid or not: the broker answers or disconnects them, lets
-//! in nobody without a password, and takes little more memory than they send. This test's own allocator
-//! counts memory.
-#![allow(unsafe_code, reason = "an allocator that counts is unsafe by its trait")]
+//! in nobody without a password, and takes little more memory than they send.
 
-use std::alloc::{GlobalAlloc, Layout, System};
+mod memory;
+
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -27,27 +25,7 @@ use towpath_wire::client::{Client, ClientConfig, Mechanism, Protocol, Sasl, Secr
 use towpath_wire::frame::request_header_version;
 use towpath_wire::guard::sample;
 
-static LIVE: AtomicUsize = AtomicUsize::new(0);
-static PEAK: AtomicUsize = AtomicUsize::new(0);
-
-struct Counting;
-
-// SAFETY: every call is passed on to the system allocator unchanged; counting touches only atomics.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let live = LIVE.fetch_add(layout.size(), Relaxed) + layout.size();
-        PEAK.fetch_max(live, Relaxed);
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        LIVE.fetch_sub(layout.size(), Relaxed);
-        unsafe { System.dealloc(at, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+use self::memory::{LIVE, PEAK};
 
 /// Only one test at a time: the memory of all is counted together.
 static ALONE: Mutex<()> = Mutex::const_new(());

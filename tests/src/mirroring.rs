@@ -252,7 +252,8 @@ pub async fn produce(client: &Client, id: &TopicPartition, count: usize) -> Resu
     let leader = To::Leader(id.topic.clone(), id.partition);
     let response = client.send_up_to(leader, request, PRODUCE_VERSION).await?;
     let partition = &response.responses[0].partition_responses[0];
-    ensure!(partition.error_code == 0, "{id}: produce: error {}", partition.error_code);
+    let message = partition.error_message.as_deref().unwrap_or_default();
+    ensure!(partition.error_code == 0, "{id}: produce: error {} {message}", partition.error_code);
     Ok(partition.base_offset)
 }
 

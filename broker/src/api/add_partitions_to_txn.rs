@@ -91,5 +91,13 @@ fn partition_count(
         broker.refusals.log_request(ctx, API, version, &reason);
         return Err(ResponseError::PolicyViolation);
     }
+    if let Err(reason) = broker.forwarding.check_writer(image, topic, &ctx.principal) {
+        broker.refusals.log_request(ctx, API, version, &reason);
+        return Err(if reason.is_retriable {
+            ResponseError::CoordinatorLoadInProgress
+        } else {
+            ResponseError::TopicAuthorizationFailed
+        });
+    }
     Ok(topic.partitions.len() as i32)
 }

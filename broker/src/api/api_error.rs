@@ -59,6 +59,7 @@ impl From<Rejection> for ApiError {
             Rejection::UnknownTopicName(_) | Rejection::UnknownPartition { .. } => {
                 ResponseError::UnknownTopicOrPartition
             }
+            Rejection::ClusterFull { .. } => ResponseError::PolicyViolation,
             Rejection::Config(_) => ResponseError::InvalidConfig,
             Rejection::PartitionLimit { .. } | Rejection::PartitionCount { .. } => {
                 ResponseError::InvalidPartitions

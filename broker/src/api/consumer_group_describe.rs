@@ -11,6 +11,7 @@ use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescri
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
+use super::repeats::retain_first;
 use super::topics::{OPERATIONS_NOT_REQUESTED, topic_name};
 use crate::group::Forwarder;
 use crate::group::consumer::{self, ConsumerGroup};
@@ -30,16 +31,12 @@ pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
     _version: i16,
-    request: ConsumerGroupDescribeRequest,
+    mut request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let access = broker.authorizer.access(ctx, "ConsumerGroupDescribe");
-    // A description can be large, so a request must not multiply it by repeating the group.
-    let mut seen = BTreeSet::new();
+    retain_first(&mut request.group_ids, Clone::clone);
     let mut groups = Vec::new();
     for id in request.group_ids {
-        if !seen.insert(id.clone()) {
-            continue;
-        }
         let described = describe(broker, ctx, &access, &id).await.unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code()).with_error_message(error.text())
         });

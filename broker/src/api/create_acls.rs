@@ -1,8 +1,10 @@
 //! CreateAcls: adds ACLs (`kafka-acls --add`).
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
+use towpath_acl::{is_subnet, parse_subnet};
 
 use super::api_error::ApiError;
 use super::describe_acls::{invalid, no_authorizer};
@@ -12,6 +14,9 @@ use crate::security::note_change;
 use crate::server::ClientContext;
 use crate::shared::Shared;
 
+/// The limit of Kafka's controller for one request.
+const ACLS_MAX: usize = 10_000;
+
 /// Answers one CreateAcls request. Invalid ACLs are refused, the others added together.
 pub async fn handle(
     broker: &Shared,
@@ -20,9 +25,14 @@ pub async fn handle(
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
     let asked: Vec<Result<Acl, ApiError>> = request.creations.iter().map(acl).collect();
-    let added = match broker.authorizer.is_on() {
-        true => add(broker, ctx, asked.iter().flatten()).await,
-        false => Err(no_authorizer()),
+    let added = if !broker.authorizer.is_on() {
+        Err(no_authorizer())
+    } else if asked.len() > ACLS_MAX {
+        let message =
+            format!("the request has more than {ACLS_MAX} ACLs; fix: send several smaller requests");
+        Err(ApiError::new(ResponseError::PolicyViolation, message))
+    } else {
+        add(broker, ctx, asked.iter().flatten()).await
     };
     let results = asked.into_iter().map(|asked| {
         let refused = match (&added, asked) {
@@ -61,6 +71,9 @@ fn acl(asked: &AclCreation) -> Result<Acl, ApiError> {
     }
     if name.is_empty() {
         return Err(invalid("the resource's name is empty"));
+    }
+    if is_subnet(&asked.host) && parse_subnet(&asked.host).is_none() {
+        return Err(invalid(format!("the host '{}' is not a subnet such as 10.0.0.0/8", asked.host)));
     }
     Ok(Acl {
         resource_type,

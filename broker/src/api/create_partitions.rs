@@ -6,9 +6,10 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::api_error::ApiError;
+use super::partition_limits;
 use super::topics::check_assignment;
 use crate::metadata::entry::{PARTITIONS_MAX, PartitionsAdded};
-use crate::metadata::{Entry, Image, Rejection};
+use crate::metadata::{Entry, Rejection};
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
 use crate::shared::Shared;
@@ -24,9 +25,19 @@ pub async fn handle(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let access = broker.authorizer.access(ctx, "CreatePartitions");
+    let image = broker.metadata.image();
+    let valid = request.topics.iter().filter(|topic| topic.count <= PARTITIONS_MAX);
+    let added = valid.filter_map(|topic| {
+        let existing = image
+            .topic(&topic.name)
+            .filter(|it| access.allows(Operation::Alter, Resource::topic(&it.name)))?;
+        usize::try_from(topic.count).ok()?.checked_sub(existing.partitions.len())
+    });
+    let within_limit = partition_limits::check_request(added.sum());
     let mut results = Vec::with_capacity(request.topics.len());
     for asked in request.topics {
         let grown = match access.check(Operation::Alter, Resource::topic(&asked.name)) {
+            Ok(()) if within_limit.is_err() => within_limit.clone(),
             Ok(()) => grow(broker, ctx, version, &asked, request.validate_only).await,
             Err(error) => Err(error.into()),
         };
@@ -76,10 +87,9 @@ async fn grow(
     }
     let entry = Entry::PartitionsAdded(PartitionsAdded { topic_id: topic.id, total: asked.count });
     if validate_only {
-        entry.validate()?;
-        return Ok(Image::clone(&image).apply(&entry)?);
+        return partition_limits::validate(broker, &entry).map(drop);
     }
-    broker.metadata.propose(entry).await?;
+    partition_limits::propose(broker, entry).await?;
     tracing::info!(topic = topic.name, partitions = asked.count, "partitions added");
     Ok(())
 }

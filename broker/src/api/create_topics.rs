@@ -14,11 +14,11 @@ use kafka_protocol::protocol::StrBytes;
 use super::api_error::ApiError;
 use super::describe_configs::{Described, describe_topic};
 use super::incremental_alter_configs::{check_own_configs, warn_of_unapplied};
-use super::replication_factor;
 use super::topics::check_assignment;
+use super::{partition_limits, replication_factor};
 use crate::metadata::config::MIRROR_LINK;
-use crate::metadata::entry::{ConfigResource, TopicCreated};
-use crate::metadata::{Entry, Image, Rejection, TopicImage, names_collide};
+use crate::metadata::entry::{ConfigResource, PARTITIONS_MAX, TopicCreated};
+use crate::metadata::{Entry, Image, Rejection, TopicImage};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
 use crate::server::ClientContext;
@@ -51,6 +51,8 @@ pub async fn handle(
     for topic in &request.topics {
         *times_named.entry(topic.name.clone()).or_insert(0) += 1;
     }
+    let requested = request.topics.iter().map(|topic| requested_partitions(broker, topic));
+    let within_limit = partition_limits::check_request(requested.sum());
     let mut results = Vec::with_capacity(request.topics.len());
     for asked in &request.topics {
         broker.topic_uses.requested(&broker.metadata.image(), ctx, &asked.name);
@@ -58,6 +60,8 @@ pub async fn handle(
             Err(ApiError::new(ResponseError::InvalidRequest, "the request lists this topic twice"))
         } else if let Err(error) = check(&asked.name) {
             Err(error.into())
+        } else if let Err(error) = &within_limit {
+            Err(error.clone())
         } else {
             create(broker, ctx, version, &access, asked, request.validate_only).await
         };
@@ -69,12 +73,22 @@ pub async fn handle(
     CreateTopicsResponse::default().with_topics(results)
 }
 
+/// A topic with an invalid count gets an error of its own, and counts as one partition.
+fn requested_partitions(broker: &Shared, topic: &CreatableTopic) -> usize {
+    let count = match topic.num_partitions {
+        DEFAULT if topic.assignments.is_empty() => broker.config.partitions_default as usize,
+        DEFAULT => topic.assignments.len(),
+        count => count as usize,
+    };
+    if (1..=PARTITIONS_MAX as usize).contains(&count) { count } else { 1 }
+}
+
 /// Leaves the name of another topic out of an error if the client may not describe that one.
 fn hide_others(broker: &Shared, access: &Access, name: &str, refused: ApiError) -> ApiError {
     let image = broker.metadata.image();
-    let mut others = image.topics_by_name.keys().filter(|other| names_collide(name, other));
+    let is_hidden = |other: &str| !access.allows(Operation::Describe, Resource::topic(other));
     let hides = refused.error == ResponseError::InvalidTopicException
-        && others.any(|other| !access.allows(Operation::Describe, Resource::topic(other)));
+        && image.colliding_topic(name).is_some_and(is_hidden);
     match hides {
         true => ApiError::new(
             refused.error,
@@ -155,9 +169,7 @@ async fn create(
     if !validate_only && !broker.quotas.are_set() {
         return propose(broker, entry).await;
     }
-    let mut image = Image::clone(&broker.metadata.image());
-    Entry::TopicCreated(entry.clone()).validate().map_err(ApiError::from)?;
-    image.apply(&Entry::TopicCreated(entry.clone())).map_err(ApiError::from)?;
+    let image = partition_limits::validate(broker, &Entry::TopicCreated(entry.clone()))?;
     // As in Kafka, what is only validated counts too, and what is refused for another reason does not.
     broker.quotas.mutate(ctx, partitions as usize, version >= STRICT_QUOTA_VERSION)?;
     match validate_only {
@@ -181,7 +193,7 @@ fn entry(
 }
 
 async fn propose(broker: &Shared, entry: TopicCreated) -> Result<Arc<TopicImage>, ApiError> {
-    let image = broker.metadata.propose(Entry::TopicCreated(entry.clone())).await?;
+    let image = partition_limits::propose(broker, Entry::TopicCreated(entry.clone())).await?;
     tracing::info!(topic = entry.name, partitions = entry.partitions, id = %entry.id, "topic created");
     warn_of_unapplied(&image, &ConfigResource::Topic(entry.name.clone()), &entry.configs);
     created(&image, &entry)

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
-use super::describe_acls::{FilterCodes, filter, no_authorizer};
+use super::describe_acls::{FilterCodes, filter, invalid, no_authorizer};
 use crate::metadata::entry::AclsDeleted;
 use crate::security::acl::Acl;
 use crate::security::note_change;
@@ -23,8 +23,9 @@ pub async fn handle(
     _version: i16,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
+    let mut repetitions = Repetitions::default();
     let selected: Vec<Result<Vec<Arc<Acl>>, ApiError>> =
-        request.filters.into_iter().map(|filter| select(broker, filter)).collect();
+        request.filters.into_iter().map(|filter| repetitions.check(|| select(broker, filter))).collect();
     let removed = remove(broker, ctx, selected.iter().flatten().flatten()).await;
     let results = selected.into_iter().map(|selected| match removed.clone().and(selected) {
         Ok(acls) => DeleteAclsFilterResult::default()
@@ -35,6 +36,30 @@ pub async fn handle(
             .with_error_message(refused.text()),
     });
     DeleteAclsResponse::default().with_filter_results(results.collect())
+}
+
+/// As in Kafka, the response lists an ACL again for each filter that matches it.
+#[derive(Default)]
+struct Repetitions {
+    selected: BTreeSet<Arc<Acl>>,
+    count: usize,
+}
+
+impl Repetitions {
+    /// Kafka's controller rejects a request that matches more ACLs.
+    const MAX: usize = 10_000;
+
+    fn check(
+        &mut self,
+        select: impl FnOnce() -> Result<Vec<Arc<Acl>>, ApiError>,
+    ) -> Result<Vec<Arc<Acl>>, ApiError> {
+        if self.count > Self::MAX {
+            return Err(invalid("the filters match the same ACLs too often; fix: send each filter once"));
+        }
+        let acls = select()?;
+        self.count += acls.iter().filter(|acl| !self.selected.insert(Arc::clone(acl))).count();
+        Ok(acls)
+    }
 }
 
 fn select(broker: &Shared, asked: DeleteAclsFilter) -> Result<Vec<Arc<Acl>>, ApiError> {

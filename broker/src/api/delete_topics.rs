@@ -98,7 +98,10 @@ async fn delete(
         return Err(ApiError::new(ResponseError::InvalidTopicException, message));
     }
     broker.quotas.mutate(ctx, topic.partitions.len(), version >= STRICT_QUOTA_VERSION)?;
-    broker.metadata.propose(trash::deletion(&image, topic, broker.env.now_ms())).await?;
+    broker
+        .metadata
+        .propose(trash::deletion(&image, topic, broker.env.now_ms(), Some(&ctx.principal)))
+        .await?;
     tracing::info!(topic = topic.name, id = %topic.id, "topic deleted");
     Ok(Arc::clone(topic))
 }

@@ -9,6 +9,7 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::api_error::ApiError;
+use super::repeats;
 use crate::config::address;
 use crate::metadata::TopicImage;
 use crate::metadata::config::{
@@ -73,23 +74,31 @@ pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
     version: i16,
-    request: DescribeConfigsRequest,
+    mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
+    for resource in &mut request.resources {
+        // As in Kafka, an empty list requests all.
+        resource.configuration_keys.take_if(|keys| keys.is_empty());
+    }
+    let resources = repeats::merge(
+        request.resources,
+        |resource| (resource.resource_type, resource.resource_name.clone()),
+        |resource| &mut resource.configuration_keys,
+    );
     let shape = Shape {
         synonyms: request.include_synonyms,
         documentation: version >= 3 && request.include_documentation,
         types: version >= 3,
     };
     let access = broker.authorizer.access(ctx, "DescribeConfigs");
-    let results = request.resources.iter().map(|asked| {
+    let results = resources.iter().map(|asked| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(asked.resource_type)
             .with_resource_name(asked.resource_name.clone());
         let allowed = check(&access, Operation::DescribeConfigs, asked.resource_type, &asked.resource_name);
         match allowed.and_then(|()| describe(broker, ctx, asked)) {
             Ok(configs) => {
-                // As in Kafka, an empty list requests all.
-                let keys = asked.configuration_keys.as_deref().filter(|keys| !keys.is_empty());
+                let keys = asked.configuration_keys.as_deref();
                 let asked_for = |config: &Described| {
                     keys.is_none_or(|keys| keys.iter().any(|key| **key == *config.def.name))
                 };

@@ -6,6 +6,7 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 use kafka_protocol::protocol::StrBytes;
 
+use super::repeats::retain_first;
 use super::topics::OPERATIONS_NOT_REQUESTED;
 use crate::group::{self, Forwarder};
 use crate::security::Access;
@@ -23,8 +24,9 @@ pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
     version: i16,
-    request: DescribeGroupsRequest,
+    mut request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
+    retain_first(&mut request.groups, Clone::clone);
     let access = broker.authorizer.access(ctx, "DescribeGroups");
     let mut groups = Vec::new();
     for id in request.groups {

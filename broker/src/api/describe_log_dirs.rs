@@ -1,13 +1,12 @@
 //! DescribeLogDirs: the store is this broker's one log directory.
 
-use std::sync::Arc;
-
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use super::repeats::retain_first_partitions;
 use super::topics::topic_name;
 use crate::metadata::TopicImage;
 use crate::server::ClientContext;
@@ -25,14 +24,18 @@ pub async fn handle(
 ) -> DescribeLogDirsResponse {
     let image = broker.metadata.image();
     let topics = match request.topics {
-        None => image.topics_by_name.values().map(|topic| describe(broker, topic, None)).collect(),
-        Some(asked) => asked
-            .iter()
-            .filter_map(|asked| {
-                let topic: &Arc<TopicImage> = image.topic(&asked.topic)?;
-                Some(describe(broker, topic, Some(&asked.partitions)))
-            })
-            .collect(),
+        None => {
+            let all = image.topics_by_name.values();
+            all.map(|topic| describe(broker, topic, 0..topic.partitions.len() as i32)).collect()
+        }
+        Some(mut requested) => {
+            retain_first_partitions(requested.iter_mut().map(|it| (&it.topic, &mut it.partitions)));
+            let described = requested.into_iter().filter_map(|mut it| {
+                it.partitions.sort_unstable();
+                Some(describe(broker, image.topic(&it.topic)?, it.partitions))
+            });
+            described.collect()
+        }
     };
     let mut store = DescribeLogDirsResult::default()
         .with_log_dir(StrBytes::from_string(broker.store_url.clone()))
@@ -43,10 +46,12 @@ pub async fn handle(
     DescribeLogDirsResponse::default().with_results(Vec::from([store]))
 }
 
-fn describe(broker: &Shared, topic: &TopicImage, asked: Option<&[i32]>) -> DescribeLogDirsTopic {
-    let indexes =
-        (0..topic.partitions.len() as i32).filter(|index| asked.is_none_or(|asked| asked.contains(index)));
-    let partitions = indexes.filter_map(|index| {
+fn describe(
+    broker: &Shared,
+    topic: &TopicImage,
+    indexes: impl IntoIterator<Item = i32>,
+) -> DescribeLogDirsTopic {
+    let partitions = indexes.into_iter().filter_map(|index| {
         let size_bytes = broker.partitions.get(topic.id, index)?.size_bytes();
         Some(
             DescribeLogDirsPartition::default()

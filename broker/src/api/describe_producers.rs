@@ -7,6 +7,7 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 
+use super::repeats::retain_first_partitions;
 use super::topics::partition_by_name;
 use crate::metadata::{Image, validate_topic_name};
 use crate::partition::ProducerRow;
@@ -20,8 +21,9 @@ pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
     _version: i16,
-    request: DescribeProducersRequest,
+    mut request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    retain_first_partitions(request.topics.iter_mut().map(|it| (&it.name, &mut it.partition_indexes)));
     let access = broker.authorizer.access(ctx, "DescribeProducers");
     let image = broker.metadata.image();
     let topics = request.topics.into_iter().map(|topic| describe(broker, &access, &image, topic));

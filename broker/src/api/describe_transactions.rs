@@ -4,6 +4,7 @@ use kafka_protocol::messages::describe_transactions_response::{TopicData, Transa
 use kafka_protocol::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId};
 use kafka_protocol::protocol::StrBytes;
 
+use super::repeats::retain_first;
 use super::topics::topic_name;
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
@@ -20,9 +21,7 @@ pub async fn handle(
 ) -> DescribeTransactionsResponse {
     let access = broker.authorizer.access(ctx, "DescribeTransactions");
     let mut ids = request.transactional_ids;
-    // A transaction may have many partitions, so a request must not multiply it.
-    let mut seen = std::collections::HashSet::new();
-    ids.retain(|id| seen.insert(id.clone()));
+    retain_first(&mut ids, Clone::clone);
     let mut states = Vec::with_capacity(ids.len());
     for id in ids {
         let found = match access.check(Operation::Describe, Resource::transactional_id(&id)) {

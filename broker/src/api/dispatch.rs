@@ -15,8 +15,10 @@ use towpath_wire::frame::{FrameError, RequestHead, parse_request_head, response_
 use towpath_wire::guard::check_request;
 use towpath_wire::{private, versions};
 
+use super::cost::{Cost, Payer};
 use super::*;
 use crate::quota::Stopwatch;
+use crate::security::Principal;
 use crate::security::acl::{Operation, Resource};
 use crate::server::{
     Answer, ClientContext, CloseReason, Handler, Request, Response, Started, head as response_head,
@@ -112,8 +114,11 @@ impl Handler for Dispatch {
         matches!(api_key, PRODUCE | private::MIRROR_APPEND | private::PEER)
     }
 
-    fn has_logged_in(&self) -> bool {
-        self.client.login.as_ref().is_none_or(|login| login.is_done())
+    fn principal(&self) -> Option<Principal> {
+        match &self.client.login {
+            Some(login) => login.principal(),
+            None => Some(self.client.principal.clone()),
+        }
     }
 
     fn muted_until(&self) -> Duration {
@@ -173,70 +178,45 @@ impl Dispatch {
             return Started::Ordered(ready(refuse(&call, &reason)).boxed());
         }
         if !versions::is_supported(key, version) {
-            let body = frame.get(call.head.body_start..).filter(|_| self.has_logged_in()).unwrap_or_default();
+            let body =
+                frame.get(call.head.body_start..).filter(|_| call.client.has_logged_in()).unwrap_or_default();
             if let Some(topic) = crate::server::topic_of_outdated_read(key, version, body) {
                 self.broker.topic_uses.rejected(&call.client, topic, ResponseError::UnsupportedVersion);
             }
             return Started::Ordered(ready(refuse_version(&call)).boxed());
         }
-        let budget = match self.has_logged_in() {
+        let budget = match call.client.has_logged_in() {
             true => self.broker.config.limits.decoded_bytes_max,
             false => LOGIN_DECODED_BYTES_MAX,
         };
-        let decoded_bytes = match check_request(key, version, &frame[call.head.body_start..], budget) {
-            Ok(bytes) => bytes,
+        let size = match check_request(key, version, &frame[call.head.body_start..], budget) {
+            Ok(size) => size,
+            Err(error) => return Started::Ordered(ready(refuse(&call, &error)).boxed()),
+        };
+        let cost = match Cost::of(key, size, &self.broker.config.limits) {
+            Ok(cost) => cost,
             Err(error) => return Started::Ordered(ready(refuse(&call, &error)).boxed()),
         };
         if let Some(old) = old_versions::OldVersion::of(&call.head) {
             return old.begin(self, call, &frame);
         }
-        let broker = Arc::clone(&self.broker);
+        let payer = Payer::of(&call);
         if let Err(error) = check_needs(&call) {
-            // Private requests are decoded without the guard, to as much as they are long.
-            let decoded_bytes = decoded_bytes.max(frame.len());
-            let answer = async move { refused::answer(&call, frame.freeze(), error) };
-            return Started::Ordered(within_budget(broker, decoded_bytes, answer.boxed()));
+            let cost = cost.at_least(frame.len(), &self.broker.config.limits);
+            return cost.run(payer, async move { refused::answer(&call, frame.freeze(), error) }.boxed());
         }
         match key {
-            PRODUCE => Started::eagerly(produce::start(call, frame).boxed()),
+            PRODUCE => cost.run_produce(payer, produce::start(call, frame).boxed()),
             private::PEER => Started::Ordered(peer::start(call, frame.freeze())),
             private::MIRROR_APPEND => Started::Ordering(mirror_append::start(call, frame.freeze()).boxed()),
-            FETCH => {
-                let answer = fetch::answer(call, frame.freeze()).boxed();
-                Started::Ordered(within_budget(broker, decoded_bytes, answer))
+            FETCH => cost.run_fetch(payer, fetch::answer(call, frame.freeze()).boxed()),
+            // No other client's requests may delay a rebalance or a move.
+            JOIN_GROUP | SYNC_GROUP | private::LINK_GROUP | private::LINK_TOPICS => {
+                Started::Ordered(answer(call, frame.freeze()).boxed())
             }
-            JOIN_GROUP | SYNC_GROUP => Started::Ordered(answer(call, frame.freeze()).boxed()),
-            _ => {
-                let answer = answer(call, frame.freeze()).boxed();
-                Started::Ordered(within_budget(broker, decoded_bytes, answer))
-            }
+            _ => cost.run(payer, answer(call, frame.freeze()).boxed()),
         }
     }
-}
-
-/// Decoded requests of at most this size are free: there is one for each connection.
-const DECODED_FREE_BYTES: usize = 16 * 1024;
-
-/// Decodes and answers a request once the budget has room for what that takes. Not for requests that wait for
-/// those of other clients, which may need the budget.
-fn within_budget(
-    broker: Arc<Shared>,
-    decoded_bytes: usize,
-    answer: BoxFuture<'static, Answer>,
-) -> BoxFuture<'static, Answer> {
-    if decoded_bytes <= DECODED_FREE_BYTES {
-        return answer;
-    }
-    let charged = async move {
-        let mut charge = broker.decoded_budget.charge();
-        // `limits.decoded_bytes_max` is below 4 GiB on every machine that could keep to it.
-        charge.grow_within(u32::try_from(decoded_bytes).unwrap_or(u32::MAX)).await;
-        match answer.await {
-            Answer::Send(response) => Answer::Send(response.holding(charge)),
-            other => other,
-        }
-    };
-    charged.boxed()
 }
 
 /// What a client needs before an API answers it, if the broker has an authorizer.
@@ -340,7 +320,7 @@ async fn answer(call: Call, frame: Bytes) -> Answer {
 fn has_request_quota(call: &Call) -> bool {
     const LOGIN: [ApiKey; 2] = [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
     let api_key = call.head.api_key;
-    call.client.login.as_ref().is_none_or(|login| login.is_done())
+    call.client.has_logged_in()
         && !versions::is_private(api_key)
         && !LOGIN.iter().any(|api| *api as i16 == api_key)
 }

@@ -1,6 +1,7 @@
 //! JoinGroup: handled by the group coordinator in [`crate::group`].
 
 use bytes::Bytes;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -12,6 +13,8 @@ use crate::shared::{Shared, check_member};
 
 /// From this version on the protocol name is nullable.
 const NULLABLE_PROTOCOL_SINCE: i16 = 7;
+/// A client lists one protocol for each of its assignors. The coordinator compares those of all members pairwise.
+const PROTOCOLS_MAX: usize = 32;
 
 /// Answers one JoinGroup request.
 pub async fn handle(
@@ -20,7 +23,11 @@ pub async fn handle(
     version: i16,
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
-    if let Err(error) = check_member(broker, ctx, "JoinGroup", &request.group_id) {
+    let mut checked = check_member(broker, ctx, "JoinGroup", &request.group_id);
+    if checked.is_ok() && request.protocols.len() > PROTOCOLS_MAX {
+        checked = Err(ResponseError::InconsistentGroupProtocol);
+    }
+    if let Err(error) = checked {
         let protocol = (version < NULLABLE_PROTOCOL_SINCE).then(StrBytes::default);
         return JoinGroupResponse::default()
             .with_error_code(error.code())

@@ -14,7 +14,7 @@ pub async fn handle(
     _version: i16,
     request: LinkGroupRequest,
 ) -> LinkGroupResponse {
-    let mut response = match Forwarder::of(broker, ctx, &request.group) {
+    let mut response = match Forwarder::for_link(broker, ctx, &request.group) {
         Some(forwarder) => Box::pin(forwarder.link_group(request)).await,
         None => broker.groups.link_group(request).await,
     };

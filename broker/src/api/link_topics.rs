@@ -37,7 +37,7 @@ pub async fn handle(broker: &Arc<Shared>, request: LinkTopicsRequest) -> LinkTop
     };
     let mut forwarding = None;
     if let Some(check) = &request.check_forwarding {
-        match broker.forwarding.check(check).await {
+        match broker.forwarding.check(&broker.metadata.image(), check).await {
             Ok(access) => forwarding = access,
             Err(cause) => {
                 let message = format!("the broker cannot check its permissions at the source: {cause}");

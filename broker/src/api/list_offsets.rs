@@ -2,6 +2,8 @@
 
 mod source;
 
+use std::collections::HashMap;
+
 use futures::FutureExt;
 use futures::future::join_all;
 use kafka_protocol::ResponseError;
@@ -76,11 +78,21 @@ pub async fn handle(
     }
     // A link resumes mirroring at the end offset, so that offset must not include records that the log lacks.
     let counts_forwarded = !is_debugger && !ctx.is_link();
+    let mut times_named: HashMap<(&str, i32), usize> = HashMap::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            *times_named.entry((&topic.name, partition.partition_index)).or_default() += 1;
+        }
+    }
     let mut topics = Vec::with_capacity(request.topics.len());
     for (topic, allowed) in request.topics.iter().zip(allowed) {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for asked in &topic.partitions {
             let found = match allowed {
+                // As in Kafka. Each lookup of a timestamp can read and decompress records.
+                Ok(()) if times_named[&(topic.name.as_str(), asked.partition_index)] > 1 => {
+                    Err(ResponseError::InvalidRequest.code())
+                }
                 Ok(()) if !special::is_supported(asked.timestamp, version) => {
                     Err(ResponseError::UnsupportedVersion.code())
                 }

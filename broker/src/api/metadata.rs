@@ -8,9 +8,10 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
+use super::repeats::retain_first;
 use super::routing::{Node, Routing};
 use super::topics::{OPERATIONS_NOT_REQUESTED, topic_name};
-use super::{create_topics, replication_factor};
+use super::{create_topics, partition_limits, replication_factor};
 use crate::metadata::{Image, TopicImage};
 use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
@@ -89,11 +90,17 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    async fn named(&self, image: &Image, asked: Vec<MetadataRequestTopic>) -> Vec<MetadataResponseTopic> {
+    async fn named(&self, image: &Image, mut asked: Vec<MetadataRequestTopic>) -> Vec<MetadataResponseTopic> {
+        // The Java client sends an empty name with a topic ID.
+        for topic in asked.iter_mut().filter(|topic| !topic.topic_id.is_nil()) {
+            topic.name.take_if(|name| name.is_empty());
+        }
+        retain_first(&mut asked, |topic| topic.name.clone().ok_or(topic.topic_id));
+        let mut created_partitions = 0;
         let mut topics = Vec::with_capacity(asked.len());
         for topic in asked {
             topics.push(match &topic.name {
-                Some(name) => self.by_name(image, name).await,
+                Some(name) => self.by_name(image, name, &mut created_partitions).await,
                 None => self.by_id(image, &topic),
             });
         }
@@ -110,7 +117,12 @@ impl View<'_> {
         shown.unwrap_or_else(|error| self.unknown(None, error).with_topic_id(asked.topic_id))
     }
 
-    async fn by_name(&self, image: &Image, name: &TopicName) -> MetadataResponseTopic {
+    async fn by_name(
+        &self,
+        image: &Image,
+        name: &TopicName,
+        created_partitions: &mut usize,
+    ) -> MetadataResponseTopic {
         self.broker.topic_uses.requested(image, self.ctx, name);
         if let Err(error) = self.access.check(Operation::Describe, Resource::topic(name)) {
             self.broker.topic_uses.denied_lookup(self.ctx, name);
@@ -130,6 +142,11 @@ impl View<'_> {
             && let Err(error) = self.access.check(Operation::Create, Resource::topic(name))
         {
             return self.unknown(Some(name), error);
+        }
+        *created_partitions += self.broker.config.partitions_default as usize;
+        if partition_limits::check_request(*created_partitions).is_err() {
+            // The client retries, and its next request creates further topics.
+            return self.missing(name, ResponseError::LeaderNotAvailable);
         }
         match create_topics::auto_create(self.broker, self.ctx, name).await {
             Ok(topic) => self.known(&topic),

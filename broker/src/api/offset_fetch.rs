@@ -12,6 +12,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use super::repeats::{merge, retain_first_partitions};
 use super::topics::topic_name;
 use crate::group::records::OffsetRecord;
 use crate::group::{FetchedTopic, Forwarder};
@@ -26,6 +27,8 @@ const BATCHED_SINCE: i16 = 8;
 const GROUP_ERROR_SINCE: i16 = 2;
 /// From this version on a null list of topics requests all.
 const ALL_SINCE: i16 = 2;
+/// The fetch of a held or forwarded group waits, and takes a few kilobytes meanwhile.
+const CONCURRENT_GROUPS_MAX: usize = 1_000;
 /// The error of a topic that the client may not describe.
 const TOPIC_REFUSED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
@@ -34,15 +37,18 @@ pub async fn handle(
     broker: &Shared,
     ctx: &ClientContext,
     version: i16,
-    request: OffsetFetchRequest,
+    mut request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let access = &broker.authorizer.access(ctx, "OffsetFetch");
     if version >= BATCHED_SINCE {
-        let groups = request
-            .groups
-            .iter()
-            .map(|group| fetch_group(broker, ctx, access, group, request.require_stable));
-        return OffsetFetchResponse::default().with_groups(join_all(groups).await);
+        request.groups = merge(request.groups, |group| group.group_id.clone(), |group| &mut group.topics);
+        let mut groups = Vec::with_capacity(request.groups.len());
+        for some in request.groups.chunks(CONCURRENT_GROUPS_MAX) {
+            let fetches =
+                some.iter().map(|group| fetch_group(broker, ctx, access, group, request.require_stable));
+            groups.extend(join_all(fetches).await);
+        }
+        return OffsetFetchResponse::default().with_groups(groups);
     }
     let asked = request.topics.map(|topics| {
         topics.into_iter().map(|topic| (topic.name.to_string(), topic.partition_indexes)).collect::<Vec<_>>()
@@ -88,11 +94,12 @@ async fn fetch(
     broker.groups.await_restores(asked.as_deref().unwrap_or_default()).await?;
     // Read before the offsets: a transaction that commits in between makes them newer, never stale.
     let unstable = if require_stable { broker.groups.unstable_partitions(group)? } else { Unstable::new() };
-    let Some(asked) = asked else {
+    let Some(mut asked) = asked else {
         let mut topics = broker.groups.fetch(ctx, group, None).await?;
         topics.retain(|(name, _)| access.allows(Operation::Describe, Resource::topic(name)));
         return Ok(Fetched { topics, refused: Vec::new(), unstable });
     };
+    retain_first_partitions(asked.iter_mut().map(|(name, partitions)| (&*name, partitions)));
     let may_see = |(name, _): &(String, _)| access.check(Operation::Describe, Resource::topic(name)).is_ok();
     let (shown, refused): (Asked, Asked) = asked.into_iter().partition(may_see);
     if let Some(forwarder) = Forwarder::of(broker, ctx, group)

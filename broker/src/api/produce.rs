@@ -39,14 +39,14 @@ use self::transactional::{Header, TransactionalBatch};
 use super::dispatch::{Call, encoded, refuse};
 use super::routing::{Leader, Routing};
 use super::topics::partition_of;
-use crate::forward::{Acknowledged, Admission, NotForwarded, ProduceSettings, Write, alias};
+use crate::forward::{Acknowledged, Admission, BypassesAcls, NotForwarded, ProduceSettings, Write, alias};
 use crate::handover::{Admitted, Passing};
 use crate::metadata::{Image, TopicImage};
 use crate::partition::mirror::ForwardedAs;
 use crate::partition::{AppendError, Appended, Origin, Partition};
 use crate::request::produce::{PartitionData, ProduceData, TopicRef};
-use crate::security::Access;
 use crate::security::acl::{Operation, Resource};
+use crate::security::{Access, Principal};
 use crate::server::{Answer, CloseReason, Response, head};
 use crate::shared::Shared;
 use crate::storage::Urgency;
@@ -214,6 +214,17 @@ impl Failure {
     }
 }
 
+impl From<BypassesAcls> for Failure {
+    fn from(error: BypassesAcls) -> Failure {
+        let code = if error.is_retriable {
+            ResponseError::NotEnoughReplicas
+        } else {
+            ResponseError::TopicAuthorizationFailed
+        };
+        Failure::new(code, error.to_string())
+    }
+}
+
 impl From<AppendError> for Failure {
     fn from(error: AppendError) -> Failure {
         let records = error.rejected_records().iter().map(|(index, fault)| {
@@ -253,6 +264,7 @@ async fn append_all(call: &Call, request: ProduceData, frame: BytesMut) -> Vec<T
                         let Some(header) = Header::of(&records) else {
                             return append(call, topic, partition, records, acks, request.timeout_ms);
                         };
+                        broker.forwarding.check_writer(&image, topic, &call.client.principal)?;
                         in_transaction.push(TransactionalBatch { partition, records, header });
                         positions.push((topic_at, at));
                         Err(Failure::new(ResponseError::OperationNotAttempted, ""))
@@ -363,10 +375,10 @@ fn append(
     let timeout = Duration::from_millis(timeout_ms.max(1) as u64).min(TIMEOUT_MAX);
     let request = ProduceSettings { client_id: Arc::clone(&call.client.client_id), acks, timeout };
     let shared = Arc::clone(&call.broker);
-    let admitted = call
-        .broker
-        .handover
-        .admit(&topic.name, move |passing| append_to_linked(&shared, partition, records, request, passing));
+    let sender = call.client.principal.clone();
+    let admitted = call.broker.handover.admit(&topic.name, move |passing| {
+        append_to_linked(&shared, &sender, partition, records, request, passing)
+    });
     match admitted {
         Admitted::Now(outcome) => outcome,
         Admitted::Later(outcome) => Ok(Accepted::Later(outcome)),
@@ -376,15 +388,27 @@ fn append(
 /// Appends to a topic that a link copies: here or at its source, wherever its producers write now.
 fn append_to_linked(
     broker: &Shared,
+    sender: &Principal,
     partition: Arc<Partition>,
     mut records: BytesMut,
     request: ProduceSettings,
     passing: Passing,
 ) -> Outcome {
     let (name, image) = (partition.name(), broker.metadata.image());
-    if let Some(mirror) = image.visible_topic(name.topic_id).and_then(|topic| topic.link()) {
+    let topic = image.visible_topic(name.topic_id);
+    if let Some(topic) = topic {
+        broker.forwarding.check_writer(&image, topic, sender)?;
+    }
+    if let Some(mirror) = topic.and_then(|topic| topic.link()) {
         match broker.forwarding.source(&mirror.source_cluster_id) {
             Ok(source) => {
+                // The source may have responded for the first time since the check above.
+                broker.forwarding.check_sender(
+                    &image,
+                    &mirror.source_cluster_id,
+                    sender,
+                    Resource::topic(&name.topic),
+                )?;
                 // Written before its producers moved, or mirrored meanwhile: the source would not know it any
                 // more.
                 let repeated = partition.repeated(&records);

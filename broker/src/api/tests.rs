@@ -5,6 +5,7 @@ mod admin;
 mod consumer_groups;
 mod fetch;
 mod forwarded_groups;
+mod limits;
 mod mirror;
 mod object_wal;
 mod produce;

@@ -1,5 +1,6 @@
 //! Lookups of topics and partitions that many APIs share.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
@@ -28,8 +29,7 @@ pub fn node_id(broker: &Shared) -> BrokerId {
 /// accepted: the object store keeps the copies, and the brokers choose the leaders.
 pub fn check_assignment(broker: &Shared, assigned: &[BrokerId]) -> Result<(), ApiError> {
     let brokers: Vec<i32> = broker.metadata.image().brokers.keys().copied().collect();
-    let is_set =
-        !assigned.is_empty() && (1..assigned.len()).all(|at| !assigned[..at].contains(&assigned[at]));
+    let is_set = !assigned.is_empty() && BTreeSet::from_iter(assigned).len() == assigned.len();
     let message = match broker.config.strict_replication_factor {
         true if !is_set || assigned.iter().any(|id| !brokers.contains(&id.0)) => {
             format!("strict_replication_factor is set: a partition can be assigned to {brokers:?} only")

@@ -8,7 +8,6 @@ use towpath_wire::client::Protocol;
 
 use super::heartbeats::HEARTBEAT_INTERVAL;
 use crate::config::{BrokerConfig, ClusterConfig};
-use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
 use crate::storage::WalKind;
 
@@ -54,9 +53,8 @@ impl ClusterConfig {
                 format!("set cluster.security to the protocol {protocol} and the broker's credentials"),
             ));
         }
-        let is_unsecured_loopback = *protocol == Protocol::Plaintext
-            && address.ip().is_loopback()
-            && broker.authorizer == AuthorizerKind::None;
+        let is_unsecured_loopback =
+            *protocol == Protocol::Plaintext && address.ip().is_loopback() && !broker.has_authorizer();
         if self.broker_principals.is_empty() && !is_unsecured_loopback {
             return Err(Problem::new(
                 format!("every client of listener {name:?} could act as a broker"),

@@ -20,7 +20,6 @@ use crate::background::Background;
 use crate::config::{BrokerConfig, address};
 use crate::metadata::entry::{BrokerJoined, StateChange};
 use crate::metadata::{BrokerRegistered, Entry, Format, Image, MemberState, Metadata};
-use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
 use crate::shared::Shared;
 
@@ -88,7 +87,7 @@ impl Cluster {
             lost_peer_at: is_recovering.then(|| env.elapsed()).into(),
             me: image.incarnation(node_id),
             listener: listener.name.clone(),
-            has_authorizer: broker.authorizer != AuthorizerKind::None,
+            has_authorizer: broker.has_authorizer(),
             env,
             metadata,
             config,

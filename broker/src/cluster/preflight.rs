@@ -12,7 +12,6 @@ use super::heartbeats::Heartbeat;
 use super::{PeerError, PeerRequest, Transport, requests};
 use crate::config::{BrokerConfig, address};
 use crate::metadata::{Image, Incarnation, Member};
-use crate::security::AuthorizerKind;
 use crate::server::Endpoint;
 
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
@@ -37,9 +36,7 @@ pub(super) async fn check(
             (Ok(Err(error @ PeerError::Misconfigured { .. })), _) => {
                 return Err(error.problem().within("cannot connect to another broker of the cluster"));
             }
-            (Ok(Ok(heartbeat)), _)
-                if heartbeat.has_authorizer && config.authorizer == AuthorizerKind::None =>
-            {
+            (Ok(Ok(heartbeat)), _) if heartbeat.has_authorizer && !config.has_authorizer() => {
                 return Err(Problem::new(
                     format!("broker {other} enforces ACLs, but this broker would allow every request"),
                     "set `authorizer: acls`; to disable ACLs, stop all brokers first",

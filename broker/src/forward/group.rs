@@ -56,6 +56,8 @@ pub enum SourceFailure {
     Unreachable(String),
     /// The error concerns the broker's user, and would be fatal to the client.
     Denied(E),
+    /// See [`super::BypassesAcls`].
+    BypassesAcls,
 }
 
 impl From<ClientError> for SourceFailure {
@@ -82,6 +84,8 @@ pub struct SourceOffsets {
 pub struct SourceGroup {
     /// `None` until the source has responded for the first time.
     pub client: Option<Client>,
+    /// See [`super::BypassesAcls`].
+    pub bypasses_acls: bool,
     /// The source cannot fence a broker that has been replaced.
     pub lease: Lease,
     pub group_id: String,
@@ -91,6 +95,9 @@ pub struct SourceGroup {
 
 impl SourceGroup {
     pub fn client(&self) -> Result<&Client, SourceFailure> {
+        if self.bypasses_acls {
+            return Err(SourceFailure::BypassesAcls);
+        }
         self.client.as_ref().ok_or_else(|| {
             SourceFailure::Unreachable("the broker has not reached it since its start".to_owned())
         })
@@ -362,11 +369,11 @@ impl SourceGroup {
 
     /// The caller owns the connection, so a request that is dropped closes it and delays no later request.
     async fn take_connection(&self) -> Result<Arc<Connection>, SourceFailure> {
+        let client = self.client()?;
         let idle = self.connections.0.lock().remove(&self.group_id);
         if let Some(connection) = idle.filter(|connection| connection.is_usable()) {
             return Ok(connection);
         }
-        let client = self.client()?;
         let config = client.config().clone().with_client_id(&*self.client_id);
         let opening = client.connection_with(To::Coordinator(self.group_id.clone()), &config).boxed();
         let opened = timeout(RESPONSE_WITHIN, opening).await;

@@ -19,11 +19,12 @@ mod gaps;
 pub mod group;
 mod identity;
 mod leader;
+mod lending;
 mod permissions;
 mod pool;
 mod producers;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -47,10 +48,13 @@ pub use self::coordinator::SourceCoordinator;
 use self::gaps::Gaps;
 use self::identity::Identity;
 use self::leader::Leader;
+pub use self::lending::BypassesAcls;
+use self::lending::{OpenResources, RestrictedResources};
 use self::pool::{ConnectionPool, Usage};
 use self::producers::RecentProducers;
 pub use self::producers::Write;
 use crate::background::Background;
+use crate::config::BrokerConfig;
 use crate::group::ForwardedClients;
 use crate::handover::Passing;
 use crate::metadata::Image;
@@ -99,6 +103,9 @@ pub struct Forwarding {
 pub struct Source {
     name: String,
     login: Option<Sasl>,
+    open_resources: OpenResources,
+    /// Known before `cluster_id`, unless no resource is open.
+    restricted_resources: parking_lot::Mutex<RestrictedResources>,
     gaps: Arc<Gaps>,
     producers: Arc<RecentProducers>,
     /// Known once it has answered for the first time.
@@ -165,7 +172,7 @@ impl Forwarding {
     /// # Errors
     /// An address or a setting is wrong.
     pub fn open(
-        sources: &BTreeMap<String, SourceConfig>,
+        broker: &BrokerConfig,
         image: &Image,
         stores: Arc<Stores>,
         env: &Env,
@@ -194,6 +201,8 @@ impl Forwarding {
             let source = Arc::new(Source {
                 name: name.clone(),
                 login: client.security.sasl.clone(),
+                open_resources: OpenResources::of(broker),
+                restricted_resources: RestrictedResources::None.into(),
                 gaps: Arc::new(Gaps::new(env)),
                 producers: Arc::clone(&producers),
                 cluster_id: OnceLock::new(),
@@ -218,7 +227,7 @@ impl Forwarding {
                 );
                 Vec::new()
             }
-            None => sources.iter().map(open).collect::<Result<_, Problem>>()?,
+            None => broker.sources.iter().map(open).collect::<Result<_, Problem>>()?,
         };
         if !sources.is_empty() {
             let has_links = crate::topic_use::linked_sources(image).next().is_some();
@@ -316,10 +325,22 @@ impl Source {
         self: Arc<Self>,
         config: ClientConfig,
         connector: Connector,
-        mut queued: mpsc::UnboundedReceiver<Forwarded>,
+        queued: mpsc::UnboundedReceiver<Forwarded>,
         tasks: Background,
     ) {
         let client = connector.connect(&self.name, config).await;
+        if self.open_resources == OpenResources::None {
+            return self.route(client, queued, tasks).await;
+        }
+        self.check_restrictions(&client).boxed().await;
+        tokio::select! {
+            biased;
+            () = self.route(client.clone(), queued, tasks) => {}
+            () = self.watch_restrictions(&client).boxed() => {}
+        }
+    }
+
+    async fn route(&self, client: Client, mut queued: mpsc::UnboundedReceiver<Forwarded>, tasks: Background) {
         let _ = self.client.set(client.clone());
         let _ = self.cluster_id.set(client.cluster_id());
         tracing::info!(

@@ -16,6 +16,8 @@ use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{ForwardingAccess, ForwardingCheck};
 
 use super::{Forwarding, Source};
+use crate::metadata::Image;
+use crate::security::acl::Resource;
 
 /// Later responses on the linking service's connection wait for this one.
 const CHECK_WITHIN: Duration = Duration::from_secs(5);
@@ -25,7 +27,11 @@ impl Forwarding {
     ///
     /// # Errors
     /// Why the source did not respond.
-    pub async fn check(&self, check: &ForwardingCheck) -> Result<Option<ForwardingAccess>, String> {
+    pub async fn check(
+        &self,
+        image: &Image,
+        check: &ForwardingCheck,
+    ) -> Result<Option<ForwardingAccess>, String> {
         let Ok(source) = self.source(&check.source_cluster_id) else { return Ok(None) };
         let Some(client) = source.client.get() else { return Ok(None) };
         // Boxed, because the futures of a request handler are nested deeply.
@@ -45,6 +51,10 @@ impl Forwarding {
         switched_addresses.retain(|address| client.config().pin.is_switched(address));
         Ok(Some(ForwardingAccess {
             switched_addresses,
+            bypasses_acls: check
+                .topics
+                .iter()
+                .any(|topic| source.would_bypass_acls(image, Resource::topic(topic))),
             principal: source.principal(),
             denied: denied(Operation::Write),
             unreadable_topics: denied(Operation::Read),

@@ -196,7 +196,7 @@ mod tests {
         let mut image = Image::default();
         image.format = Format::V2;
         let change = |image: &mut Image, topic_id, deleted_ms, step| {
-            image.apply(&Entry::TrashChanged(TrashChanged { topic_id, deleted_ms, step })).unwrap();
+            image.apply(&Entry::TrashChanged(TrashChanged::new(topic_id, deleted_ms, step))).unwrap();
         };
         let [first, second] = [1, 2].map(|number| topic("events", number, 1));
         let (mut trashed, mut named) = (first.id, second.id);

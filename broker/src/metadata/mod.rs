@@ -52,4 +52,4 @@ pub use producer_id_range::PRODUCER_ID_FIRST;
 pub use segments::{PartitionSegments, SegmentRange, Span};
 pub(crate) use service::log_options;
 pub use service::{Metadata, OpenError, ProposeError};
-pub use topic_name::{InvalidTopicName, names_collide, validate_topic_name};
+pub use topic_name::{InvalidTopicName, validate_topic_name};

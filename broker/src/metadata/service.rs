@@ -242,6 +242,23 @@ impl Metadata {
     /// Appends entries that take effect together or not at all. Returns the error of the first entry that
     /// violates a rule.
     pub async fn propose_all(&self, entries: Vec<Entry>) -> Result<Arc<Image>, ProposeError> {
+        self.submit(entries, None).await
+    }
+
+    /// Appends the entry, unless the cluster would then have more partitions.
+    pub(crate) async fn propose_within(
+        &self,
+        entry: Entry,
+        partitions_max: usize,
+    ) -> Result<Arc<Image>, ProposeError> {
+        self.submit(vec![entry], Some(partitions_max)).await
+    }
+
+    async fn submit(
+        &self,
+        entries: Vec<Entry>,
+        partitions_max: Option<usize>,
+    ) -> Result<Arc<Image>, ProposeError> {
         if entries.is_empty() {
             return Ok(self.image());
         }
@@ -249,7 +266,8 @@ impl Metadata {
             entry.validate()?;
         }
         let encoded = encode_group(&entries);
-        self.request(|reply| Request::Propose(vec![Proposal { entries, encoded, reply }])).await?
+        self.request(|reply| Request::Propose(vec![Proposal { entries, encoded, partitions_max, reply }]))
+            .await?
     }
 
     pub(crate) fn set_batcher(&self, batcher: Batcher) {
@@ -283,7 +301,12 @@ impl Metadata {
         for entries in commits.into_iter().filter_map(|commit| decode_slot(commit).ok()).flatten() {
             if entries.iter().all(|entry| entry.validate().is_ok()) {
                 let (reply, replied) = oneshot::channel();
-                proposals.push(Proposal { encoded: encode_group(&entries), entries, reply });
+                proposals.push(Proposal {
+                    encoded: encode_group(&entries),
+                    entries,
+                    partitions_max: None,
+                    reply,
+                });
                 replies.push(replied);
             }
         }

@@ -47,7 +47,20 @@ pub(super) enum Request {
 pub(super) struct Proposal {
     pub(super) entries: Vec<Entry>,
     pub(super) encoded: Bytes,
+    /// Set if the entries create partitions for a client.
+    pub(super) partitions_max: Option<usize>,
     pub(super) reply: oneshot::Sender<Answer>,
+}
+
+impl Proposal {
+    fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
+        let Some(limit) = self.partitions_max else { return apply_group(image, &self.entries) };
+        let mut next = image.clone();
+        apply_group(&mut next, &self.entries)?;
+        next.check_partition_count(limit)?;
+        *image = next;
+        Ok(())
+    }
 }
 
 type Answer = Result<Arc<Image>, ProposeError>;
@@ -259,7 +272,7 @@ impl Writer {
     /// The image after appending these proposals at the next slot, and whether each one is valid there.
     fn check(&self, proposals: &[Proposal]) -> (Image, Vec<Result<(), Rejection>>) {
         let mut next = Image::clone(&self.image);
-        let verdicts = proposals.iter().map(|proposal| apply_group(&mut next, &proposal.entries)).collect();
+        let verdicts = proposals.iter().map(|proposal| proposal.apply(&mut next)).collect();
         next.version += 1;
         (next, verdicts)
     }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
+use towpath_env::Problem;
 
 use super::Principal;
 use super::acl::{Acls, Operation, Resource, ResourceType, Rights};
 use super::audit_log::AuditLog;
 use crate::config::BrokerConfig;
-use crate::metadata::Metadata;
+use crate::metadata::{Image, Metadata};
 use crate::server::ClientContext;
 
 /// What decides which requests of a client are answered.
@@ -40,9 +41,26 @@ struct Rules {
 }
 
 impl Authorizer {
+    /// After a disaster, the broker's configuration is often written again from memory.
+    pub fn check_omission(config: &BrokerConfig, image: &Image) -> Result<(), Problem> {
+        if config.authorizer.is_some() || image.acls.is_empty() {
+            return Ok(());
+        }
+        let problem = Problem::new(
+            "the store has ACLs, but the broker has no authorizer, so every client may read and change everything",
+            "set `authorizer: acls` with `super_users` in the broker configuration, or `authorizer: none` to ignore the ACLs",
+        );
+        let is_exposed = config.served()?.iter().any(|listener| !listener.address.ip().is_loopback());
+        if is_exposed && image.backups.restored_producer_id.is_some() {
+            return Err(problem);
+        }
+        tracing::warn!("{problem}");
+        Ok(())
+    }
+
     /// The authorizer that `config` names. It follows the ACLs of `metadata`.
     pub fn new(config: &BrokerConfig, metadata: Metadata) -> Authorizer {
-        if config.authorizer == AuthorizerKind::None {
+        if !config.has_authorizer() {
             return Authorizer { rules: None };
         }
         if config.super_users.is_empty() && metadata.image().acls.is_empty() {

@@ -125,6 +125,10 @@ impl Login {
         self.state.lock().session.is_some()
     }
 
+    pub fn principal(&self) -> Option<Principal> {
+        self.state.lock().session.as_ref().map(|session| session.principal.clone())
+    }
+
     /// Waits until the client has logged in, and returns as whom. For one caller.
     pub async fn done(&self) -> Principal {
         loop {

@@ -4,112 +4,205 @@
 //! own socket fills. A connection that waits in the middle of a frame keeps what it has charged; for that not
 //! to become a deadlock, one holder at a time may overdraw the budget until its charge ends. The most that
 //! can be held is therefore the budget and one frame.
+//!
+//! A client decides when it sends the rest of a frame, and when it reads a response. So a budget can be divided
+//! into [`Shares`], of which one principal cannot take all.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use prometheus::IntGauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A bound on bytes in flight.
 pub struct ByteBudget {
+    whole: Arc<Pool>,
+    /// A narrower bound, within which this budget takes bytes of the whole.
+    share: Option<Arc<Pool>>,
+}
+
+struct Pool {
     permits: Semaphore,
     overdraft: Arc<Semaphore>,
-    held: IntGauge,
+    held: Option<IntGauge>,
+}
+
+impl Pool {
+    fn new(bytes_max: usize, held: Option<IntGauge>) -> Arc<Pool> {
+        let permits = Semaphore::new(bytes_max.min(Semaphore::MAX_PERMITS));
+        Arc::new(Pool { permits, overdraft: Arc::new(Semaphore::new(1)), held })
+    }
+
+    fn measure(&self, change: i64) {
+        if let Some(held) = &self.held {
+            held.add(change);
+        }
+    }
 }
 
 impl ByteBudget {
     /// A budget of `bytes_max`; `held` shows what is charged.
     pub fn new(bytes_max: usize, held: IntGauge) -> Arc<ByteBudget> {
-        let permits = Semaphore::new(bytes_max.min(Semaphore::MAX_PERMITS));
-        Arc::new(ByteBudget { permits, overdraft: Arc::new(Semaphore::new(1)), held })
+        Arc::new(ByteBudget { whole: Pool::new(bytes_max, Some(held)), share: None })
     }
 
     /// A charge of nothing yet.
-    pub fn charge(self: &Arc<ByteBudget>) -> Charge {
-        Charge { budget: Arc::clone(self), permits: 0, overdrawn: 0, overdraft: None }
+    pub fn charge(&self) -> Charge {
+        Charge { of_whole: Part::of(&self.whole), of_share: self.share.as_ref().map(Part::of) }
+    }
+}
+
+/// A budget in which each key has its own bound. The bounds together may exceed the whole.
+pub struct Shares<K> {
+    whole: Arc<Pool>,
+    share_bytes: usize,
+    in_use: Mutex<HashMap<K, Weak<Pool>>>,
+}
+
+impl<K: Eq + Hash> Shares<K> {
+    /// The whole has room for `full_shares` shares.
+    pub fn new(share_bytes: usize, full_shares: usize, held: IntGauge) -> Shares<K> {
+        let whole = Pool::new(share_bytes.saturating_mul(full_shares), Some(held));
+        Shares { whole, share_bytes, in_use: Mutex::default() }
+    }
+
+    pub fn of(&self, key: K) -> Arc<ByteBudget> {
+        let mut in_use = self.in_use.lock();
+        let share = in_use.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if in_use.len() == in_use.capacity() {
+                in_use.retain(|_, share| share.strong_count() > 0);
+            }
+            let share = Pool::new(self.share_bytes, None);
+            in_use.insert(key, Arc::downgrade(&share));
+            share
+        });
+        Arc::new(ByteBudget { whole: Arc::clone(&self.whole), share: Some(share) })
     }
 }
 
 /// Bytes held of a budget; released on drop.
 pub struct Charge {
-    budget: Arc<ByteBudget>,
+    of_whole: Part,
+    /// Grows first, so that a principal who waits for its share takes nothing of the whole.
+    of_share: Option<Part>,
+}
+
+impl Charge {
+    /// Holds `bytes` more, waiting while the budget is used up. Dropping the future does not change [`Charge::bytes`].
+    pub async fn grow(&mut self, bytes: u32) {
+        let wanted = self.bytes() + bytes as usize;
+        if let Some(share) = &mut self.of_share {
+            let missing = wanted.saturating_sub(share.bytes()) as u32;
+            // The holder of the share's overdraft may be waiting for this charge to end.
+            if self.of_whole.overdraft.is_some() {
+                share.overdraw(missing);
+            } else {
+                share.grow(missing).await;
+            }
+        }
+        self.of_whole.grow(bytes).await;
+    }
+
+    /// Holds `bytes` more, waiting while the budget is used up, without the right to overdraw: for callers
+    /// that hold nothing yet.
+    pub async fn grow_within(&mut self, bytes: u32) {
+        if let Some(share) = &mut self.of_share {
+            share.grow_within(bytes).await;
+        }
+        self.of_whole.grow_within(bytes).await;
+    }
+
+    /// Holds `bytes` more if they are free now.
+    pub fn try_grow(&mut self, bytes: u32) -> bool {
+        self.of_share.as_mut().is_none_or(|share| share.try_grow(bytes)) && self.of_whole.try_grow(bytes)
+    }
+
+    /// Releases all but `bytes`; a charge smaller than that stays as it is.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        self.of_whole.shrink_to(bytes);
+        if let Some(share) = &mut self.of_share {
+            share.shrink_to(bytes);
+        }
+    }
+
+    /// Bytes held.
+    pub fn bytes(&self) -> usize {
+        self.of_whole.bytes()
+    }
+}
+
+/// The bytes that a charge holds of one pool.
+struct Part {
+    pool: Arc<Pool>,
     permits: usize,
     overdrawn: usize,
     overdraft: Option<OwnedSemaphorePermit>,
 }
 
-impl Charge {
-    /// Holds `bytes` more, waiting while the budget is used up. Dropping the future changes nothing.
-    pub async fn grow(&mut self, bytes: u32) {
+impl Part {
+    fn of(pool: &Arc<Pool>) -> Part {
+        Part { pool: Arc::clone(pool), permits: 0, overdrawn: 0, overdraft: None }
+    }
+
+    async fn grow(&mut self, bytes: u32) {
         if self.try_grow(bytes) {
             return;
         }
-        let budget = Arc::clone(&self.budget);
+        let overdraft = Arc::clone(&self.pool.overdraft);
         tokio::select! {
             biased;
-            granted = budget.permits.acquire_many(bytes) => {
-                // A budget's semaphore is never closed; if it were, the bytes would go uncounted.
-                if let Ok(permits) = granted {
-                    permits.forget();
-                    self.permits += bytes as usize;
-                    self.budget.held.add(i64::from(bytes));
-                }
-            }
-            granted = Arc::clone(&budget.overdraft).acquire_owned() => {
+            () = self.grow_within(bytes) => {}
+            granted = overdraft.acquire_owned() => {
                 self.overdraft = granted.ok();
                 self.overdraw(bytes);
             }
         }
     }
 
-    /// Holds `bytes` more, waiting while the budget is used up, without the right to overdraw: for callers
-    /// that hold nothing yet.
-    pub async fn grow_within(&mut self, bytes: u32) {
-        let budget = Arc::clone(&self.budget);
-        // As above: never closed.
-        if let Ok(permits) = budget.permits.acquire_many(bytes).await {
+    async fn grow_within(&mut self, bytes: u32) {
+        // A pool's semaphore is never closed; if it were, the bytes would go uncounted.
+        if let Ok(permits) = self.pool.permits.acquire_many(bytes).await {
             permits.forget();
             self.permits += bytes as usize;
-            self.budget.held.add(i64::from(bytes));
+            self.pool.measure(i64::from(bytes));
         }
     }
 
-    /// Holds `bytes` more if they are free now.
-    pub fn try_grow(&mut self, bytes: u32) -> bool {
+    fn try_grow(&mut self, bytes: u32) -> bool {
         if self.overdraft.is_some() {
             self.overdraw(bytes);
             return true;
         }
-        let Ok(permits) = self.budget.permits.try_acquire_many(bytes) else { return false };
+        let Ok(permits) = self.pool.permits.try_acquire_many(bytes) else { return false };
         permits.forget();
         self.permits += bytes as usize;
-        self.budget.held.add(i64::from(bytes));
+        self.pool.measure(i64::from(bytes));
         true
     }
 
-    /// Releases all but `bytes`; a charge smaller than that stays as it is.
-    pub fn shrink_to(&mut self, bytes: usize) {
+    fn shrink_to(&mut self, bytes: usize) {
         let give_back = self.permits.saturating_sub(bytes);
         self.permits -= give_back;
-        self.budget.permits.add_permits(give_back);
-        self.budget.held.sub(give_back as i64);
+        self.pool.permits.add_permits(give_back);
+        self.pool.measure(-(give_back as i64));
     }
 
-    /// Bytes held.
-    pub fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.permits + self.overdrawn
     }
 
     fn overdraw(&mut self, bytes: u32) {
         self.overdrawn += bytes as usize;
-        self.budget.held.add(i64::from(bytes));
+        self.pool.measure(i64::from(bytes));
     }
 }
 
-impl Drop for Charge {
+impl Drop for Part {
     fn drop(&mut self) {
-        self.budget.permits.add_permits(self.permits);
-        self.budget.held.sub(self.bytes() as i64);
+        self.pool.permits.add_permits(self.permits);
+        self.pool.measure(-(self.bytes() as i64));
     }
 }
 
@@ -123,6 +216,25 @@ mod tests {
         ByteBudget::new(bytes_max, IntGauge::new("held", "held").unwrap())
     }
 
+    fn held(budget: &ByteBudget) -> i64 {
+        budget.whole.held.as_ref().unwrap().get()
+    }
+
+    #[tokio::test]
+    async fn the_charge_that_overdraws_the_whole_never_waits_for_its_share() {
+        let shares = Shares::new(100, 2, IntGauge::new("held", "held").unwrap());
+        let [mut ann, mut bob, mut first, mut second] =
+            ["ann", "bob", "eve", "eve"].map(|user| shares.of(user).charge());
+        ann.grow(100).await;
+        bob.grow(100).await;
+        first.grow(100).await;
+        assert!(second.grow(1).now_or_never().is_none());
+        assert!(first.grow(50).now_or_never().is_some());
+        drop(first);
+        second.grow(1).await;
+        assert_eq!(second.bytes(), 1);
+    }
+
     #[tokio::test]
     async fn when_all_is_held_one_overdraws_and_the_next_waits_until_something_is_released() {
         let budget = budget(100);
@@ -131,14 +243,14 @@ mod tests {
         let mut second = budget.charge();
         second.grow(50).await;
         second.grow(50).await;
-        assert_eq!((second.bytes(), budget.held.get()), (100, 200));
+        assert_eq!((second.bytes(), held(&budget)), (100, 200));
         let mut third = budget.charge();
         assert!(third.grow(1).now_or_never().is_none());
         drop(first);
         third.grow(1).await;
-        assert_eq!(budget.held.get(), 101);
+        assert_eq!(held(&budget), 101);
         drop((second, third));
-        assert_eq!((budget.held.get(), budget.permits.available_permits()), (0, 100));
+        assert_eq!((held(&budget), budget.whole.permits.available_permits()), (0, 100));
     }
 
     #[tokio::test]

@@ -85,6 +85,11 @@ impl ClientContext {
         let endpoint = Endpoint::plaintext(SocketAddr::from(([127, 0, 0, 1], 9092)));
         ClientContext::through(Arc::new(endpoint), connection_id, peer, closed)
     }
+
+    /// Whether the client has logged in, or need not.
+    pub fn has_logged_in(&self) -> bool {
+        self.login.as_ref().is_none_or(|login| login.is_done())
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -19,13 +20,14 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Env;
 use towpath_wire::frame::{FrameError, RequestHead, parse_request_head};
 
-use super::budget::Charge;
+use super::budget::{Charge, Shares};
 use super::frame_reader::{Frame, FrameReader, ReadError, ReadLimits};
 use super::inlet::Inlet;
 use super::outlet::Outlet;
 use super::response::Response;
 use super::window::ProduceWindow;
 use crate::metrics::ServerMetrics;
+use crate::security::Principal;
 use crate::storage::LeaseError;
 
 /// Responses that are ready together go out together, up to this many bytes.
@@ -87,6 +89,8 @@ pub enum CloseReason {
     /// A bound on connections is reached.
     #[error("too many connections: {0}")]
     TooMany(&'static str),
+    #[error("the responses that clients have not read yet exceed limits.inflight_decoded_bytes_max")]
+    Overloaded,
     /// A frame that is not a request the broker can answer.
     #[error("bad request: {0}")]
     Request(String),
@@ -111,6 +115,7 @@ impl CloseReason {
             CloseReason::Write(_) => "write",
             CloseReason::Unauthenticated(_) => "authentication",
             CloseReason::TooMany(_) => "too_many",
+            CloseReason::Overloaded => "overloaded",
             CloseReason::Request(_) => "bad_request",
             CloseReason::Lease(_) => "lease",
             CloseReason::Replaced => "replaced",
@@ -152,9 +157,9 @@ pub trait Handler: Send {
     /// Whether the next request of this kind may start while the answer to this one is awaited.
     fn pipelines(&self, api_key: i16) -> bool;
 
-    /// Whether the client has logged in, or need not.
-    fn has_logged_in(&self) -> bool {
-        true
+    /// `None` until the client has logged in, if it must.
+    fn principal(&self) -> Option<Principal> {
+        Some(Principal::anonymous())
     }
 
     /// When the client's connection is muted no more: until then nothing is read or started (KIP-219).
@@ -185,6 +190,8 @@ pub trait Handler: Send {
 pub struct ConnectionContext {
     /// Bounds on reading.
     pub read: ReadLimits,
+    /// If set, the principal's share replaces the budget of `read`.
+    pub shares: Option<Arc<Shares<Principal>>>,
     /// Bounds until the client has logged in; `None`: it need not, or has done so.
     pub read_before_login: Option<ReadLimits>,
     /// Longest time a client may take nothing of a response.
@@ -199,6 +206,15 @@ pub struct ConnectionContext {
     pub metrics: ServerMetrics,
     /// The clock.
     pub env: Env,
+}
+
+impl ConnectionContext {
+    fn read_limits(&self, principal: Principal) -> ReadLimits {
+        match &self.shares {
+            Some(shares) => ReadLimits { budget: shares.of(principal), ..self.read.clone() },
+            None => self.read.clone(),
+        }
+    }
 }
 
 struct InFlight {
@@ -240,7 +256,10 @@ enum Event {
 impl<R: Inlet, W: Outlet, H: Handler> Connection<R, W, H> {
     /// A connection at its beginning.
     pub fn new(reader: R, writer: W, handler: H, context: ConnectionContext) -> Connection<R, W, H> {
-        let limits = context.read_before_login.as_ref().unwrap_or(&context.read).clone();
+        let limits = match &context.read_before_login {
+            Some(limits) => limits.clone(),
+            None => context.read_limits(handler.principal().unwrap_or_else(Principal::anonymous)),
+        };
         let reader = FrameReader::new(reader, limits);
         Connection {
             reader,
@@ -312,9 +331,11 @@ impl<R: Inlet, W: Outlet, H: Handler> Connection<R, W, H> {
     async fn event(&mut self) -> Event {
         let muted = self.muted();
         let reading = self.next.is_none() && self.ending.is_none() && muted.is_none();
-        if self.context.read_before_login.is_some() && self.handler.has_logged_in() {
+        if self.context.read_before_login.is_some()
+            && let Some(principal) = self.handler.principal()
+        {
             self.context.read_before_login = None;
-            self.reader.set_limits(self.context.read.clone());
+            self.reader.set_limits(self.context.read_limits(principal));
         }
         let stuck = if reading && self.in_flight.is_empty() { self.handler.client_is_stuck() } else { None };
         let answered = match self.in_flight.front_mut() {

@@ -19,7 +19,7 @@ use towpath_env::simulation::Simulator;
 use towpath_env::{Env, files};
 use towpath_wire::client::Protocol;
 
-use super::budget::ByteBudget;
+use super::budget::{ByteBudget, Shares};
 use super::connection::{CloseReason, Connection, ConnectionContext};
 use super::frame_reader::{CHARGE_STEP_BYTES, ReadLimits};
 use super::inlet::{GatheringSocket, Inlet, TlsInlet};
@@ -93,7 +93,8 @@ pub struct Listener<F> {
     handler: F,
     read: ReadLimits,
     read_before_login: ReadLimits,
-    read_of_peers: ReadLimits,
+    /// Other brokers have the budget of `read` to themselves, and clients have these.
+    shares: Arc<Shares<Principal>>,
     peer_room: Arc<Semaphore>,
     connections: TaskTracker,
     connections_max: usize,
@@ -123,7 +124,8 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
             charge_step_bytes: LOGIN_CHARGE_STEP_BYTES,
             ..read.clone()
         };
-        let read_of_peers = ReadLimits { budget: budget(limits.inflight_request_bytes_max), ..read.clone() };
+        let shares =
+            Shares::new(limits.inflight_request_bytes_max, 2, context.metrics.request_bytes_inflight.clone());
         let guests_max = if context.has_guests { limits.connections_before_login_max } else { 0 };
         let (connections_max, guests_max) = within_files(limits.connections_max, guests_max, files::limit());
         if connections_max < limits.connections_max {
@@ -139,7 +141,7 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
             handler,
             read,
             read_before_login,
-            read_of_peers,
+            shares: Arc::new(shares),
             peer_room: Arc::new(Semaphore::new(PEER_CONNECTIONS)),
             connections,
             connections_max,
@@ -373,11 +375,8 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
     fn connection_context(&self, client: &ClientContext) -> ConnectionContext {
         let limits = &self.context.limits;
         ConnectionContext {
-            read: if self.is_for_peers(&client.endpoint) {
-                self.read_of_peers.clone()
-            } else {
-                self.read.clone()
-            },
+            read: self.read.clone(),
+            shares: if self.is_for_peers(&client.endpoint) { None } else { Some(Arc::clone(&self.shares)) },
             read_before_login: client.login.as_ref().map(|_| self.read_before_login.clone()),
             write_timeout: limits.write_timeout(),
             window: self.context.produce_window,
@@ -442,7 +441,7 @@ impl Drop for Open {
 fn note_end(connection: u64, peer: SocketAddr, reason: &CloseReason) {
     match reason {
         CloseReason::Bug(_) => tracing::error!(connection, %peer, %reason, "connection closed"),
-        CloseReason::Read(_) | CloseReason::Request(_) => {
+        CloseReason::Read(_) | CloseReason::Request(_) | CloseReason::Overloaded => {
             tracing::debug!(connection, %peer, %reason, "connection closed");
         }
         _ => tracing::trace!(connection, %peer, %reason, "connection closed"),

@@ -33,6 +33,7 @@ use towpath_plans::gates::{AccessObserved, Permission};
 use towpath_plans::model::GroupPlan;
 use towpath_plans::transition::{GroupState, ProducersState};
 use towpath_plans::{Plan, Side};
+use towpath_wire::client::Capability;
 use towpath_wire::client::admin::{NewPassword, list_scram_users, set_scram_passwords};
 use towpath_wire::scram::Hash;
 
@@ -232,7 +233,10 @@ impl Sides {
         topics: &[String],
         to: Side,
     ) -> Result<AccessObserved, LinkerError> {
-        let AclsAndUsers { at_source, at_target, source_users, target_users } = self.read().await?;
+        let AclsAndUsers { mut at_source, at_target, source_users, target_users } = self.read().await?;
+        if self.ignores_subnets(Side::Source) {
+            at_source.retain(|acl| !acl.is_for_subnet());
+        }
         let service = self.service(&at_source, &at_target);
         let consumers = Consumers { group, topics, service: &service };
         let (from_acls, to_acls, from_users, to_users, arriving) = match to {
@@ -325,15 +329,32 @@ impl Sides {
     /// The future is boxed, because the commands that await it are nested deeply.
     fn read(&self) -> BoxFuture<'_, Result<AclsAndUsers, LinkerError>> {
         let read = async {
-            let (at_source, at_target, source_users, target_users) = tokio::try_join!(
+            let (mut at_source, mut at_target, source_users, target_users) = tokio::try_join!(
                 acls_of(&self.source, Side::Source),
                 acls_of(&self.target, Side::Target),
                 scram_users(&self.source, Side::Source),
                 scram_users(&self.target, Side::Target),
             )?;
+            if self.ignores_subnets(Side::Target) {
+                at_target.retain(|acl| !acl.is_for_subnet());
+            }
+            // A copy would take effect. Deny ACLs are still copied, because a custom authorizer may enforce them.
+            if self.ignores_subnets(Side::Source) {
+                at_source.retain(|acl| !(acl.is_for_subnet() && acl.allows));
+            }
             Ok(AclsAndUsers { at_source, at_target, source_users, target_users })
         };
         read.boxed()
+    }
+
+    /// Whether only the other cluster is known to enforce the ACLs for subnets. If neither is, both may have the same
+    /// custom authorizer, so such an ACL is treated like any other.
+    fn ignores_subnets(&self, side: Side) -> bool {
+        let enforces = |side| {
+            let cluster = if side == Side::Source { &self.source } else { &self.target };
+            cluster.client.offers(Capability::SubnetAcls)
+        };
+        !enforces(side) && enforces(side.other())
     }
 
     /// The principals of the linking service and its workers, whose ACLs are not copied.
@@ -639,6 +660,7 @@ impl Access {
             have_producers_moved: producers
                 .is_some_and(|moved| moved.state != ProducersState::AtSource || moved.has_stale_denials()),
             source_bootstrap: self.sides.source.config.bootstrap.join(","),
+            target_ignores_subnets: self.sides.ignores_subnets(Side::Target),
             target_bootstrap: self.sides.target.config.bootstrap.join(","),
         }
     }

@@ -75,6 +75,8 @@ pub struct Situation {
     pub have_producers_moved: bool,
     pub source_bootstrap: String,
     pub target_bootstrap: String,
+    /// Only the source enforces the ACLs for subnets. The target's listing must then omit such ACLs.
+    pub target_ignores_subnets: bool,
 }
 
 impl Situation {
@@ -159,9 +161,14 @@ impl AclComparison<'_> {
                 .as_ref()
                 .filter(|own| self.service.contains(own))
                 .map(String::as_str),
+            target_ignores_subnets: self.situation.target_ignores_subnets,
             may_copy_denial: &|denial| self.may_copy_denial(denial, &family),
         };
-        let (writes, withheld) = rule.permit(&added_acls, &removed_acls);
+        let (writes, mut withheld) = rule.permit(&added_acls, &removed_acls);
+        // Only the first alarm is shown in full, and this kind names access that is wider already.
+        withheld.sort_by_key(
+            |write| !matches!(write, Withheld::Subnet { unlimited, .. } if !unlimited.is_empty()),
+        );
         let mut withheld = Vec::from_iter(
             withheld.iter().map(|write| withheld_alarm(write, &self.situation.target_bootstrap)),
         );
@@ -433,6 +440,26 @@ fn withheld_alarm(withheld: &Withheld, target: &str) -> Alarm {
                 ),
             )
         }
+        Withheld::Subnet { acl, unlimited } if !unlimited.is_empty() => {
+            let commands = Vec::from_iter(unlimited.iter().map(|grant| grant.remove(target))).join("; ");
+            Alarm::new(
+                AlarmKind::AccessNotCopied,
+                format!(
+                    "the target allows what the source denies ({acl}), because it does not enforce ACLs for subnets"
+                ),
+                format!("upgrade the target (Apache Kafka needs 4.4); or run {commands}"),
+            )
+        }
+        Withheld::Subnet { acl, .. } => {
+            let limited = if acl.allows { "" } else { ", and neither are the allow ACLs that it limits" };
+            Alarm::new(
+                AlarmKind::AccessNotCopied,
+                format!(
+                    "an ACL is not copied ({acl}){limited}, because the target does not enforce ACLs for subnets"
+                ),
+                "upgrade the target (Apache Kafka needs 4.4); or, on the source, allow single addresses instead, and remove this ACL",
+            )
+        }
         Withheld::DenialRemoval { acl, excess } => Alarm::new(
             AlarmKind::ChangeNotFollowed,
             format!(
@@ -488,6 +515,7 @@ mod tests {
             have_producers_moved: phase == Phase::WritingBack,
             source_bootstrap: "source:9092".into(),
             target_bootstrap: "target:9092".into(),
+            target_ignores_subnets: false,
         };
         let mut agreed = AgreedAcls::default();
         let mut last = None;

@@ -157,6 +157,7 @@ impl Model {
             have_producers_moved: have_producers_moved == Some(true),
             source_bootstrap: String::new(),
             target_bootstrap: String::new(),
+            target_ignores_subnets: false,
         };
         let listing = |set| Vec::from_iter(self.members(set).map(|(acl, _)| acl.clone()));
         let comparison = AclComparison {

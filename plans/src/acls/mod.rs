@@ -41,8 +41,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use towpath_acl::WILDCARD;
 pub use towpath_acl::{EVERYBODY, Operation, ResourceType};
+use towpath_acl::{WILDCARD, host_includes, is_subnet};
 
 use crate::gates::quoted;
 
@@ -60,7 +60,7 @@ pub struct Acl {
     pub is_prefix: bool,
     /// Whom it is about, as `User:ann`.
     pub principal: String,
-    /// The address that the client comes from; `*`: any.
+    /// The address or subnet that the client comes from; `*`: any.
     pub host: String,
     /// What it allows or denies.
     pub operation: Operation,
@@ -78,9 +78,13 @@ impl Acl {
         self.kind == kind && named
     }
 
+    pub fn is_for_subnet(&self) -> bool {
+        is_subnet(&self.host)
+    }
+
     fn concerns(&self, client: &Client) -> bool {
         (self.principal == EVERYBODY || self.principal == client.principal)
-            && (self.host == WILDCARD || self.host == client.host)
+            && host_includes(&self.host, &client.host)
     }
 
     /// Whether it denies `principal` this operation, from some host.
@@ -142,7 +146,8 @@ impl fmt::Display for Acl {
     }
 }
 
-/// Who asks: a principal, and the address that it comes from. [`WILDCARD`] stands for each that no ACL names.
+/// Who asks: a principal, and the address that it comes from. [`WILDCARD`] or a subnet stands for each
+/// that no narrower ACL names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Client {
     principal: String,

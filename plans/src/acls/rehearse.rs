@@ -58,12 +58,12 @@ impl Consumers<'_> {
 pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: &str) -> Rehearsal {
     let group = (ResourceType::Group, consumers.group);
     let mut found = Rehearsal {
-        arriving: consuming(consumers, there).into_iter().map(|(client, _)| client.principal).collect(),
+        arriving: consuming(consumers, there, &[]).into_iter().map(|(client, _)| client.principal).collect(),
         ..Rehearsal::default()
     };
     let mut told = BTreeSet::new();
     // A client from a host that no ACL names comes first: what it lacks, others of the same name lack too.
-    for (client, topics) in consuming(consumers, here) {
+    for (client, topics) in consuming(consumers, here, there) {
         let topics = topics.into_iter().map(|topic| (ResourceType::Topic, topic));
         for (kind, name) in topics.chain([group]) {
             let resource = (kind, name);
@@ -82,8 +82,9 @@ pub fn rehearse(consumers: Consumers<'_>, here: &[Acl], there: &[Acl], address: 
     found
 }
 
-/// The clients that may read the group's offsets and at least one of its topics, with these topics.
-fn consuming<'a>(consumers: Consumers<'a>, acls: &[Acl]) -> Vec<(Client, Vec<&'a str>)> {
+/// The clients that may read the group's offsets and at least one of its topics, with these topics. The subnets
+/// of `other_side` divide the clients too, because only one of the clusters may enforce them.
+fn consuming<'a>(consumers: Consumers<'a>, acls: &[Acl], other_side: &[Acl]) -> Vec<(Client, Vec<&'a str>)> {
     let Consumers { group, topics, service } = consumers;
     let concerned = |acl: &&Acl| {
         acl.covers(ResourceType::Group, group)
@@ -94,7 +95,11 @@ fn consuming<'a>(consumers: Consumers<'a>, acls: &[Acl]) -> Vec<(Client, Vec<&'a
     let principals: BTreeSet<&String> = allowed.map(|acl| &acl.principal).collect();
     let mut consuming = Vec::new();
     for principal in principals {
-        let of_it = acls.iter().filter(|acl| acl.principal == *principal || acl.principal == EVERYBODY);
+        let subnets = other_side.iter().filter(|acl| acl.is_for_subnet()).filter(concerned);
+        let of_it = acls
+            .iter()
+            .chain(subnets)
+            .filter(|acl| acl.principal == *principal || acl.principal == EVERYBODY);
         // `*` sorts before each address.
         let hosts: BTreeSet<&str> = of_it.map(|acl| acl.host.as_str()).chain([WILDCARD]).collect();
         for host in hosts {

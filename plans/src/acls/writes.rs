@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Acl, Client, EVERYBODY, Operation, ResourceType, WILDCARD, denies, permit};
+use super::{Acl, Client, EVERYBODY, Operation, ResourceType, denies, host_includes, permit};
 
 /// The changes of the target's ACLs that the rule has permitted.
 #[derive(Debug, Default)]
@@ -48,6 +48,9 @@ impl AclWrites {
 pub(super) enum Withheld {
     /// The target lacks the deny ACLs that limit `acl` on the source.
     Grant { acl: Acl, denials: Vec<Acl> },
+    /// The target would ignore `acl`, which is for a subnet. The allow ACLs that `acl` limits are not copied either.
+    /// `unlimited` are those that the target already has.
+    Subnet { acl: Acl, unlimited: Vec<Acl> },
     /// Without the deny ACL `acl`, the target would allow `excess`.
     DenialRemoval { acl: Acl, excess: Acl },
     /// Without `acl`, `allow.everyone.if.no.acl.found` would decide, which no cluster reports.
@@ -63,6 +66,7 @@ pub(super) struct AccessRule<'a> {
     pub service: &'a [String],
     /// The link's principal on the target, if no application shares it.
     pub link_principal: Option<&'a str>,
+    pub target_ignores_subnets: bool,
     /// Whether a deny ACL may be copied for the sake of an allow ACL.
     pub may_copy_denial: &'a dyn Fn(&Acl) -> bool,
 }
@@ -133,6 +137,14 @@ struct Evaluation<'a> {
 
 impl Evaluation<'_> {
     fn add(&mut self, acl: &Acl) -> Option<Withheld> {
+        let is_ignored = |acl: &Acl| self.rule.target_ignores_subnets && acl.is_for_subnet();
+        if is_ignored(acl) {
+            let has_effect = acl.allows || self.source.iter().any(|grant| grant.allows && acl.limits(grant));
+            let unlimited =
+                self.target.iter().filter(|grant| !acl.allows && grant.allows && acl.limits(grant));
+            return has_effect
+                .then(|| Withheld::Subnet { acl: acl.clone(), unlimited: unlimited.cloned().collect() });
+        }
         if !acl.allows {
             self.create(acl.clone());
             return None;
@@ -145,6 +157,9 @@ impl Evaluation<'_> {
             excess.iter().any(|access| denies(denial, access.operation) && denial.applies_to(access))
         });
         let denials = Vec::from_iter(BTreeSet::from_iter(limits.map(|denial| denial.narrowed_to(acl))));
+        if let Some(ignored) = denials.iter().find(|denial| is_ignored(denial)) {
+            return Some(Withheld::Subnet { acl: ignored.clone(), unlimited: Vec::new() });
+        }
         after.extend(denials.iter().cloned());
         let is_copyable = |denial: &Acl| {
             let stops_a_client = self.accesses(denial).iter().any(|access| is_allowed(&self.target, access));
@@ -201,7 +216,7 @@ impl Evaluation<'_> {
     }
 
     /// One access of each class within `acl` that the ACLs can distinguish, in the form of an allow ACL. A
-    /// wildcard or prefix in an access stands for the values that no narrower ACL names.
+    /// wildcard, prefix or subnet in an access stands for the values that no narrower ACL names.
     fn accesses(&self, acl: &Acl) -> Vec<Acl> {
         let mut principals = BTreeSet::from([&acl.principal]);
         let mut hosts = BTreeSet::from([&acl.host]);
@@ -211,7 +226,7 @@ impl Evaluation<'_> {
             if acl.principal == EVERYBODY {
                 principals.insert(&other.principal);
             }
-            if acl.host == WILDCARD {
+            if host_includes(&acl.host, &other.host) {
                 hosts.insert(&other.host);
             }
             if acl.includes(other) {
@@ -267,9 +282,8 @@ impl Acl {
 
     /// Whether both ACLs apply to some client and resource.
     fn overlaps(&self, other: &Acl) -> bool {
-        let meet = |own: &str, others: &str, all: &str| own == others || own == all || others == all;
-        meet(&self.principal, &other.principal, EVERYBODY)
-            && meet(&self.host, &other.host, WILDCARD)
+        (self.principal == other.principal || self.principal == EVERYBODY || other.principal == EVERYBODY)
+            && (host_includes(&self.host, &other.host) || host_includes(&other.host, &self.host))
             && (self.includes(other) || other.includes(self))
     }
 }

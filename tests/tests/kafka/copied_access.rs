@@ -89,6 +89,7 @@ async fn first_writes(sides: &Sides) -> AclWrites {
             have_producers_moved: false,
             source_bootstrap: String::new(),
             target_bootstrap: String::new(),
+            target_ignores_subnets: false,
         },
         service: &[],
         link_principal: None,

@@ -19,10 +19,8 @@ async fn a_flow_whose_offsets_are_not_linked_cannot_write_to_the_source_through_
     let config = target.config().clone().with_client_id("connector-producer-MirrorSourceConnector-0");
     let mirror_maker = Client::connect(config, Env::real()).await.unwrap();
     let error = produce(&mirror_maker, &first_partition(), 1).await.unwrap_err();
-    assert_eq!(
-        error.to_string(),
-        format!("views-0: produce: error {}", ResponseError::PolicyViolation.code())
-    );
+    let expected = format!("views-0: produce: error {} ", ResponseError::PolicyViolation.code());
+    assert!(error.to_string().starts_with(&expected), "{error}");
     assert_eq!(ends(&source, "views").await.unwrap(), before);
     produce(&target, &first_partition(), 1).await.unwrap();
 

@@ -6,12 +6,15 @@
 
 #![forbid(unsafe_code)]
 
+mod hosts;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+pub use self::hosts::{Subnet, host_includes, is_subnet, parse_subnet};
 
 /// The wire code that matches every resource type, pattern type, operation or permission type in a filter.
 pub const ANY: i8 = 1;

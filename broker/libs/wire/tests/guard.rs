@@ -74,6 +74,7 @@ impl Case {
             Side::Request => check_request(self.key, self.version, body, budget),
             Side::Response => check_response(self.key, self.version, body, budget),
         }
+        .map(|size| size.decoded_bytes)
     }
 
     fn sample(self, seed: u64) -> Vec<u8> {

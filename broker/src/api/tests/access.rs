@@ -17,11 +17,11 @@ use towpath_wire::versions::{BROKER_VERSIONS, is_private, range};
 use uuid::Uuid;
 
 use super::*;
-use crate::BrokerConfig;
 use crate::api::Dispatch;
 use crate::broker::tests::{request_frame, warnings};
 use crate::security::{AuthorizerKind, Principal};
 use crate::server::{Answer, ClientContext, Handler, Request, Started};
+use crate::{BrokerConfig, backup};
 
 /// The topic and the group that exist, and what stands in for them: names of the same length.
 const HIDDEN: [&str; 2] = ["hidden-topic", "hidden-group"];
@@ -38,12 +38,12 @@ fn list<T>(only: T) -> Vec<T> {
 }
 
 /// A client that has logged in as a user.
-struct User {
+pub(super) struct User {
     dispatch: Dispatch,
 }
 
 impl User {
-    fn new(broker: &Broker, name: &str) -> User {
+    pub(super) fn new(broker: &Broker, name: &str) -> User {
         let peer = "10.0.0.7:5".parse().unwrap();
         let mut client = ClientContext::new(1, peer, CancellationToken::new());
         client.principal = Principal::user(name);
@@ -63,7 +63,7 @@ impl User {
         response.copy_to_bytes(response.remaining()).split_off(4)
     }
 
-    async fn call<R: KafkaRequest>(&mut self, version: i16, request: &R) -> R::Response {
+    pub(super) async fn call<R: KafkaRequest>(&mut self, version: i16, request: &R) -> R::Response {
         let mut frame = self.ask(&request_frame(version, request)).await;
         frame.advance(if R::Response::header_version(version) >= 1 { 5 } else { 4 });
         R::Response::decode(&mut frame, version).unwrap()
@@ -86,12 +86,12 @@ impl User {
 }
 
 /// A broker that allows everything to `admin`, the requests of links to `towpath`, and nothing to others.
-async fn with_acls(allow_everyone_if_no_acl_found: bool) -> (Broker, User, TempDir) {
+pub(super) async fn with_acls(allow_everyone_if_no_acl_found: bool) -> (Broker, User, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let config = BrokerConfig {
         listen: "127.0.0.1:0".parse().unwrap(),
         data: directory.path().to_owned(),
-        authorizer: AuthorizerKind::Acls,
+        authorizer: Some(AuthorizerKind::Acls),
         super_users: list(Principal::user("admin")),
         allow_everyone_if_no_acl_found,
         link_principals: list(Principal::user("towpath")),
@@ -656,4 +656,83 @@ async fn a_kip_848_member_gets_only_topics_that_it_may_describe() {
         (ResponseError::TopicAuthorizationFailed.code(), 0)
     );
     broker.stop().await;
+}
+
+#[tokio::test]
+async fn an_acl_for_a_subnet_applies_to_its_addresses() {
+    let (broker, mut admin, _directory) = with_acls(false).await;
+    let acl = |user, host, permission| {
+        AclCreation::default()
+            .with_resource_type(2)
+            .with_resource_name(text("orders"))
+            .with_resource_pattern_type(3)
+            .with_principal(text(user))
+            .with_host(text(host))
+            .with_operation(3)
+            .with_permission_type(permission)
+    };
+    // Every user connects from 10.0.0.7.
+    let creations = vec![
+        acl("User:denied", "*", 3),
+        acl("User:denied", "10.0.0.0/29", 2),
+        acl("User:inside", "10.0.0.99/24", 3),
+        acl("User:inside", "10.0.0.8/29", 2),
+        acl("User:outside", "10.0.1.0/24", 3),
+        acl("User:outside", "::/0", 3),
+        acl("User:outside", "10.0.0.0/33", 2),
+    ];
+    let created = admin.call(3, &CreateAclsRequest::default().with_creations(creations)).await;
+    let codes = Vec::from_iter(created.results.iter().map(|result| result.error_code));
+    let denied = ResponseError::TopicAuthorizationFailed.code();
+    let unknown = ResponseError::UnknownTopicOrPartition.code();
+    for (user, expected) in [("denied", denied), ("inside", unknown), ("outside", denied)] {
+        let fetched = User::new(&broker, user).call(12, &fetch("orders")).await;
+        assert_eq!(fetched.responses[0].partitions[0].error_code, expected, "{user}");
+    }
+    assert_eq!(codes, [0, 0, 0, 0, 0, 0, ResponseError::InvalidRequest.code()]);
+}
+
+#[tokio::test]
+async fn a_restored_store_with_acls_is_not_served_to_other_hosts_by_omission() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = |name: &str| format!("file://{}/{name}", directory.path().display());
+    let config = |store: &str, mut keys: serde_json::Value| {
+        keys["data"] = serde_json::json!(directory.path().join(format!("{store}-data")));
+        keys["store"] = url(store).into();
+        serde_json::from_value::<BrokerConfig>(keys).unwrap()
+    };
+    let guarded = serde_json::json!({ "listen": "127.0.0.1:0", "authorizer": "acls" });
+    let original = Broker::start(config("original", guarded), towpath_env::Env::real()).await.unwrap();
+    let acl = r#"{"resource_type":"topic","name":"pay","pattern":"literal","principal":"User:ann","host":"*",
+                  "operation":"read","permission":"allow"}"#;
+    let created = crate::metadata::entry::AclsCreated { acls: vec![serde_json::from_str(acl).unwrap()] };
+    original.shared.metadata.propose(created.into()).await.unwrap();
+    original.stop().await;
+    let open = async |name: &str| {
+        let store = towpath_shared_log::open_store(&url(name)).await.unwrap();
+        backup::Location { url: url(name), store, env: towpath_env::Env::real() }
+    };
+    let (progress, _) = tokio::sync::watch::channel(Default::default());
+    let options = backup::BackupOptions {
+        name: "first".into(),
+        keep: None,
+        shares_disk: true,
+        progress: progress.clone(),
+    };
+    let backups = open("backups").await;
+    backup::create(&open("original").await, &backups, options).await.unwrap();
+    let first = backup::find_backup(&backups, "").await.unwrap();
+    backup::restore(&backups, first, &open("restored").await, None, progress).await.unwrap();
+
+    // The start fails before the listener accepts a connection.
+    let exposed = serde_json::json!({ "listen": "0.0.0.0:0", "trust_network": true });
+    let rejected = Broker::start(config("restored", exposed), towpath_env::Env::real())
+        .await
+        .err()
+        .expect("a rejected start");
+    assert!(rejected.to_string().contains("authorizer: acls"), "{rejected}");
+    let (_guard, log) = warnings();
+    let local = serde_json::json!({ "listen": "127.0.0.1:0" });
+    Broker::start(config("restored", local), towpath_env::Env::real()).await.unwrap().stop().await;
+    assert!(std::fs::read_to_string(log.path()).unwrap().contains("the store has ACLs"));
 }

@@ -32,6 +32,7 @@ pub(super) use self::roster::Roster;
 use super::classic::{Effects, Now};
 use super::state::Group;
 use crate::forward::group::{SourceFailure, SourceGroup};
+use crate::security::acl::Resource;
 use crate::server::ClientContext;
 use crate::shared::Shared;
 
@@ -115,12 +116,28 @@ impl<'a> Forwarder<'a> {
         let settings = group.lock().forwarding()?.clone();
         let source = SourceGroup {
             client: broker.forwarding.client(&settings.source_cluster_id).ok().cloned(),
+            bypasses_acls: broker
+                .forwarding
+                .check_sender(
+                    &broker.metadata.image(),
+                    &settings.source_cluster_id,
+                    &ctx.principal,
+                    Resource::group(group_id),
+                )
+                .is_err(),
             lease: broker.partitions.lease().clone(),
             group_id: group_id.to_owned(),
             client_id: Arc::clone(&ctx.client_id),
             connections: ctx.source_connections.clone(),
         };
         Some(Forwarder { broker, ctx, group, settings, source })
+    }
+
+    /// As [`Forwarder::of`], for the linking service, which must still be able to move the group.
+    pub fn for_link(broker: &'a Shared, ctx: &'a ClientContext, group_id: &str) -> Option<Forwarder<'a>> {
+        let mut forwarder = Forwarder::of(broker, ctx, group_id)?;
+        forwarder.source.bypasses_acls = false;
+        Some(forwarder)
     }
 
     fn group_id(&self) -> &str {

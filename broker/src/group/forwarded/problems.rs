@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::ResponseError;
 use towpath_wire::private::{ForwardingProblem, ForwardingProblemKind as Kind};
 
+use crate::forward::BypassesAcls;
 use crate::forward::group::SourceFailure;
 use crate::group::classic::Now;
 
@@ -64,6 +65,11 @@ impl Obstacle {
                     if error == ResponseError::GroupAuthorizationFailed { "the group" } else { "a topic of the group" }
                 ),
                 "on the source, grant the user in the broker's `sources:` Read on the group and its topics",
+            ),
+            Obstacle::Source(SourceFailure::BypassesAcls) => (
+                Kind::SourceDenies,
+                "instances that connect through the target cannot consume or commit, because only the source has ACLs for the group".to_owned(),
+                BypassesAcls::FIX,
             ),
             Obstacle::MemberlessCommit(client) => (
                 Kind::MemberlessCommit,

@@ -384,6 +384,11 @@ pub enum Rejection {
         /// The requested count.
         asked: i32,
     },
+    #[error(
+        "the cluster would have {count} partitions, and the limit is {limit}; fix: delete topics, request fewer \
+         partitions, or raise limits.partitions_max in the configuration of every broker"
+    )]
+    ClusterFull { count: usize, limit: usize },
     /// Partition counts only grow.
     #[error(
         "topic '{topic}' has {held} partitions, and the count can only increase, so {asked} is invalid; fix: request \

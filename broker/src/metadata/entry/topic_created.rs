@@ -65,22 +65,28 @@ impl Image {
         if self.topics_by_name.contains_key(name) {
             return Err(Rejection::TopicExists(name.to_owned()));
         }
-        match colliding(self, name) {
-            Some(other) => Err(Rejection::TopicCollides { name: name.to_owned(), other }),
+        match self.colliding_topic(name) {
+            Some(other) => Err(Rejection::TopicCollides { name: name.to_owned(), other: other.to_owned() }),
             None => Ok(()),
         }
     }
-}
 
-/// An existing topic whose name differs only in '.' and '_'. Compares only names that agree up to the first
-/// such character, so that creating many topics takes linear time in practice.
-fn colliding(image: &Image, name: &str) -> Option<String> {
-    let stem = &name[..name.find(['.', '_'])?];
-    image
-        .topics_by_name
-        .range::<str, _>((std::ops::Bound::Included(stem), std::ops::Bound::Unbounded))
-        .map(|(other, _)| other)
-        .take_while(|other| other.starts_with(stem))
-        .find(|other| names_collide(other, name))
-        .cloned()
+    /// An existing topic whose name differs only in '.' and '_'. Compares only names that agree up to the first
+    /// such character, so that creating many topics takes linear time in practice.
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&str> {
+        let stem = &name[..name.find(['.', '_'])?];
+        self.topics_by_name
+            .range::<str, _>((std::ops::Bound::Included(stem), std::ops::Bound::Unbounded))
+            .map(|(other, _)| other.as_str())
+            .take_while(|other| other.starts_with(stem))
+            .find(|other| names_collide(other, name))
+    }
+
+    /// The limit is a broker's setting, so only a proposal checks it, and never a replay. Internal topics do not count.
+    /// Deleted ones have their own limit, so that deleting a topic always makes room.
+    pub(crate) fn check_partition_count(&self, limit: usize) -> Result<(), Rejection> {
+        let topics = self.topics_by_name.values().filter(|topic| !topic.internal);
+        let count = topics.map(|topic| topic.partitions.len()).sum();
+        if count > limit { Err(Rejection::ClusterFull { count, limit }) } else { Ok(()) }
+    }
 }

@@ -23,6 +23,9 @@ pub struct TrashedTopic {
     /// Replaces the two times above for a topic that was restored and deleted again before a broker had served it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     earlier_use: Option<Use>,
+    /// See [`TrashChanged::deleted_by`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_by: Option<String>,
     /// The size of the cluster before the deletion.
     pub cluster_partitions: usize,
     /// Above the epochs of the later topics of this name. See `Image::remember_deleted`.
@@ -65,6 +68,9 @@ pub struct TrashChanged {
     /// Identifies the deletion, so that a late purge cannot remove a topic that was restored and deleted again.
     pub deleted_ms: i64,
     pub step: TrashStep,
+    /// The principal of the DeleteTopics request, whose allowance the topic uses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_by: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,8 +84,12 @@ pub enum TrashStep {
 }
 
 impl TrashChanged {
+    pub fn new(topic_id: Uuid, deleted_ms: i64, step: TrashStep) -> TrashChanged {
+        TrashChanged { topic_id, deleted_ms, step, deleted_by: None }
+    }
+
     pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
-        let TrashChanged { topic_id: id, deleted_ms, step } = *self;
+        let TrashChanged { topic_id: id, deleted_ms, step, .. } = *self;
         if step == TrashStep::Confirmed {
             Arc::make_mut(&mut image.backups).unconfirmed_topics.remove(&id);
             Arc::make_mut(&mut image.backups).uses_before_restore.remove(&id);
@@ -99,6 +109,7 @@ impl TrashChanged {
                     deleted_ms,
                     previous_deleted_ms,
                     earlier_use,
+                    deleted_by: self.deleted_by.clone(),
                     cluster_partitions,
                     leader_epoch_min: 0,
                 });

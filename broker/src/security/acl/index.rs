@@ -9,6 +9,8 @@ use std::ops::BitOr;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::{Arc, LazyLock};
 
+use towpath_acl::{Subnet, parse_subnet};
+
 use super::{Acl, AclFilter, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
 use crate::security::Principal;
 
@@ -276,17 +278,22 @@ impl<V> ByPattern<V> {
 struct Hosts {
     any: Rights,
     named: BTreeMap<IpAddr, Rights>,
+    /// By the ACL's text, because two ACLs can spell one subnet differently.
+    subnets: BTreeMap<String, (Subnet, Rights)>,
 }
 
 impl Hosts {
     fn rights(&self, host: IpAddr) -> Rights {
-        self.any | self.named.get(&host).copied().unwrap_or_default()
+        let of_address = self.any | self.named.get(&host).copied().unwrap_or_default();
+        let matching = self.subnets.values().filter(|(subnet, _)| subnet.contains(&host));
+        matching.fold(of_address, |all, (_, rights)| all | *rights)
     }
 
     /// Whether an ACL allows clients from some address this very operation.
     fn allow_some(&self, operation: Operation) -> bool {
         std::iter::once(&self.any)
             .chain(self.named.values())
+            .chain(self.subnets.values().map(|(_, rights)| rights))
             .any(|rights| rights.allowed & operation.bit() != 0)
     }
 
@@ -300,8 +307,14 @@ impl Hosts {
             if *rights == Rights::default() {
                 self.named.remove(&host);
             }
+        } else if let Some(subnet) = parse_subnet(&acl.host) {
+            let (_, rights) = self.subnets.entry(acl.host.clone()).or_insert((subnet, Rights::default()));
+            rights.update(acl, exists);
+            if *rights == Rights::default() {
+                self.subnets.remove(&acl.host);
+            }
         }
-        self.any != Rights::default() || !self.named.is_empty()
+        self.any != Rights::default() || !self.named.is_empty() || !self.subnets.is_empty()
     }
 }
 

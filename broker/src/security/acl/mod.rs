@@ -32,7 +32,7 @@ pub struct Acl {
     pub pattern: Pattern,
     /// Whom it concerns; `User:*`: everybody.
     pub principal: Principal,
-    /// The client's address, as [`canonical_host`] writes it; `*`: any.
+    /// The client's address or subnet, as [`canonical_host`] writes it; `*`: any.
     pub host: String,
     /// What it allows or denies.
     pub operation: Operation,
@@ -92,8 +92,8 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// A host of an ACL or a filter in the one form that is stored. An IPv6 address has several; what is no
-/// address stays, and matches no client, as in Kafka.
+/// A host of an ACL or a filter in the one form that is stored. An IPv6 address has several. A subnet is
+/// stored as it was written. So is any other text, which matches no client, as in Kafka.
 pub fn canonical_host(host: &str) -> String {
     host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |host| host.to_canonical().to_string())
 }

@@ -88,6 +88,7 @@ fn context(env: &Env, window: ProduceWindow, inflight_bytes: IntGauge) -> Connec
             budget: ByteBudget::new(4096, inflight_bytes),
             charge_step_bytes: 4096,
         },
+        shares: None,
         read_before_login: None,
         write_timeout: Duration::from_secs(60),
         window,

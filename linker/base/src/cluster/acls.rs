@@ -8,9 +8,10 @@ use kafka_protocol::messages::{
     CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeAclsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use towpath_acl::{ANY, Operation, Pattern, PatternFilter, Permission, ResourceType, WILDCARD};
+use towpath_acl::{Operation, Pattern, PatternFilter, Permission, ResourceType, WILDCARD};
 use towpath_plans::acls::Acl;
 use towpath_plans::gates::Resource;
+use towpath_wire::client::admin::all_acls;
 use towpath_wire::client::{Capability, Client, ClientError, ManagedService, To};
 
 use super::Cluster;
@@ -76,17 +77,6 @@ pub async fn acls_of_cluster(client: &Client) -> Result<Option<Vec<Acl>>, Client
 /// The deny ACLs of a cluster's topics, groups and transactional IDs.
 pub async fn deny_acls(client: &Client) -> Result<Vec<Acl>, ClientError> {
     Ok(describe(client, all_acls().with_permission_type(Permission::Deny as i8)).await?.unwrap_or_default())
-}
-
-fn all_acls() -> DescribeAclsRequest {
-    DescribeAclsRequest::default()
-        .with_resource_type_filter(ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(ANY)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(ANY)
-        .with_permission_type(ANY)
 }
 
 /// Boxed, because the commands that await it are nested deeply.

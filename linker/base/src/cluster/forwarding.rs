@@ -1,15 +1,12 @@
 //! Whether a target can forward consumer groups to a source.
 
-use towpath_acl::{Operation, ResourceType};
 use towpath_plans::discovery::GroupForwarding;
-use towpath_wire::client::admin::OPERATIONS_NOT_REPORTED;
-use towpath_wire::client::{Client, ClientError};
+use towpath_wire::client::Client;
+use towpath_wire::client::admin::has_authorizer;
 use towpath_wire::private::{
     FORWARDS_SINCE, ForwardingAccess, ForwardingCheck, LINK_GROUP, LinkTopicsRequest, TopicsOp,
 };
 
-use super::acls::acls_on;
-use crate::cluster::permissions::cluster_operations;
 use crate::error::{LinkerError, Side};
 
 /// Checks the target's version and its `sources:`, but not the authorizers. `target` has sent a request
@@ -72,24 +69,4 @@ pub async fn secure_group_forwarding(
         && !has_authorizer(target).await.map_err(failed(Side::Target))?
         && has_authorizer(source).await.map_err(failed(Side::Source))?;
     Ok(if bypasses_acls { GroupForwarding::NoAuthorizer } else { forwarding })
-}
-
-async fn has_authorizer(cluster: &Client) -> Result<bool, ClientError> {
-    // A denied DescribeAcls request would show the same, but would appear in the cluster's audit log.
-    let allowed = cluster_operations(cluster).await.unwrap_or(OPERATIONS_NOT_REPORTED);
-    if allowed != OPERATIONS_NOT_REPORTED && allowed & Operation::Describe.bit() == 0 {
-        return Ok(true);
-    }
-    match acls_on(cluster, (ResourceType::Group, "towpath")).await {
-        Ok(acls) => Ok(acls.is_some()),
-        // An old or managed cluster does not show its ACLs. If it requires a login, it is assumed to restrict
-        // access.
-        Err(ClientError::Unsupported { .. }) => {
-            let security = &cluster.config().security;
-            Ok(security.sasl.is_some()
-                || security.tls.as_ref().is_some_and(|tls| tls.certificate_place().is_some()))
-        }
-        Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => Ok(true),
-        Err(error) => Err(error),
-    }
 }

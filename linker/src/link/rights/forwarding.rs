@@ -60,6 +60,9 @@ impl PermissionCheck<'_> {
         let Some(access) = response.forwarding else { return Ok(Vec::new()) };
         let principal = access.principal.unwrap_or_else(|| UNKNOWN_PRINCIPAL.into());
         let mut evaluated = Vec::new();
+        if access.bypasses_acls {
+            evaluated.push(without_authorizer());
+        }
         if access.lacks_idempotent_write && rights.iter().any(|right| right.stage == Stage::Forwarding) {
             let purpose = "forward the records of idempotent producers";
             rights.push(Right::new(
@@ -108,6 +111,23 @@ impl PermissionCheck<'_> {
             is_reported: true,
         }
     }
+}
+
+/// The broker rejects redeployed producers. After their cutover, the link would write the records of any client back.
+fn without_authorizer() -> CheckedPermission {
+    let purpose = "the source has ACLs, so the broker forwards no write without checking its sender";
+    let right = Right::new(Stage::Forwarding, Resource::Cluster, &[Operation::Write], purpose);
+    let permission = Permission {
+        is_assumed: false,
+        what: "an authorizer that restricts the topics".into(),
+        granted: false,
+        grant:
+            "set `authorizer: acls` without `allow_everyone_if_no_acl_found` in the broker configuration, restart the \
+                broker, and link the plan with `security: copy` (docs/guides/broker-authentication.md#acls)"
+                .into(),
+    };
+    let right = Right { side: Side::Target, ..right };
+    CheckedPermission { right, principal: "the target's broker".into(), permission, is_reported: true }
 }
 
 fn group_of(right: &Right) -> Option<&String> {

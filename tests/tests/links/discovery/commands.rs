@@ -52,7 +52,7 @@ pub async fn add_acls(admin: &Client, arguments: &str) {
                         .with_resource_name(text(name))
                         .with_resource_pattern_type(if words.contains(&"prefixed") { 4 } else { 3 })
                         .with_principal(text(principal))
-                        .with_host(text("*"))
+                        .with_host(text(values("--deny-host").first().unwrap_or(&"*")))
                         .with_operation(Operation::from_name(operation).unwrap() as i8)
                         .with_permission_type(permission_type)
                 }));

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -176,8 +177,10 @@ impl RestrictedService {
                 .with_operation(acl.operation as i8)
                 .with_permission_type(acl.permission_type());
             let request = CreateAclsRequest::default().with_creations(vec![creation]);
-            self.cluster(acl.side).admin.send(To::Any, request).await.unwrap();
-            self.wait_until_listed(acl, true).await;
+            let response = self.cluster(acl.side).admin.send(To::Any, request).await.unwrap();
+            if response.results[0].error_code != ResponseError::SecurityDisabled.code() {
+                self.wait_until_listed(acl, true).await;
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //! is missing.
 
 mod applications;
+mod borrowed;
 mod changes;
 pub mod estate;
 pub mod migration;

@@ -39,6 +39,8 @@ pub enum Capability {
     Acls,
     /// ACLs have a pattern type (KIP-290).
     PrefixedAcls,
+    /// The host of an ACL can be a subnet (KIP-1276).
+    SubnetAcls,
     Quotas,
     ScramUsers,
     LogDirs,
@@ -73,7 +75,7 @@ impl Capability {
             Capability::Configs => &[(A::DescribeConfigs, 0)],
             Capability::IncrementalConfigs => &[(A::IncrementalAlterConfigs, 0)],
             Capability::Acls => &[(A::DescribeAcls, 0)],
-            Capability::PrefixedAcls => &[(A::DescribeAcls, 1)],
+            Capability::PrefixedAcls | Capability::SubnetAcls => &[(A::DescribeAcls, 1)],
             Capability::Quotas => &[(A::DescribeClientQuotas, 0)],
             Capability::ScramUsers => &[(A::DescribeUserScramCredentials, 0)],
             Capability::LogDirs => &[(A::DescribeLogDirs, 0)],
@@ -89,5 +91,6 @@ impl ApiVersions {
     pub fn offers(&self, capability: Capability) -> bool {
         let has = |&(api, since): &(ApiKey, i16)| self.range(api as i16).is_some_and(|(_, max)| max >= since);
         capability.apis().iter().all(has)
+            && (capability != Capability::SubnetAcls || self.enforces_subnet_acls())
     }
 }

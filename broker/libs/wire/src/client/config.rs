@@ -180,6 +180,11 @@ pub struct Security {
 }
 
 impl Security {
+    /// Whether the client proves an identity, by SASL or by a certificate.
+    pub fn has_login(&self) -> bool {
+        self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.certificate_place().is_some())
+    }
+
     /// Applies a cluster's `principal` setting.
     ///
     /// # Errors
@@ -465,8 +470,10 @@ impl Secret {
                     format!("set {name} to the secret before starting"),
                 )
             }),
-            Secret::File(path) => match std::fs::read_to_string(path) {
-                Ok(text) => Ok(text.trim_end_matches(['\r', '\n']).to_owned()),
+            Secret::File(path) => match std::fs::read(path) {
+                Ok(bytes) => {
+                    Ok(super::properties::syntax::decode(&bytes).trim_end_matches(['\r', '\n']).to_owned())
+                }
                 Err(error) => Err(ClientError::config(
                     format!("the secret file {} cannot be read: {error}", path.display()),
                     "create the file, or let this process read it",
@@ -521,6 +528,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), " pass word \r\n").unwrap();
         assert_eq!(Secret::File(file.path().to_owned()).reveal().unwrap(), " pass word ");
+        std::fs::write(file.path(), "\u{feff}from Notepad\r\n").unwrap();
+        assert_eq!(Secret::File(file.path().to_owned()).reveal().unwrap(), "from Notepad");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use kafka_protocol::protocol::{Request, VersionRange};
 
 use super::codec::api_name;
 use super::error::ClientError;
+use crate::private::{LINK_GROUP, SUBNET_ACLS_SINCE};
 
 /// The version of Kafka 0.11. With an earlier one, a request for a missing topic would create the topic.
 const METADATA_MIN: i16 = 4;
@@ -15,12 +16,26 @@ const METADATA_MIN: i16 = 4;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiVersions {
     ranges: HashMap<i16, (i16, i16)>,
+    /// The highest `metadata.version` that the broker's software supports, or 0 (KIP-584).
+    metadata_version_max: i16,
 }
 
 impl ApiVersions {
     pub(super) fn from_response(response: &ApiVersionsResponse) -> ApiVersions {
         let ranges = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
-        ApiVersions { ranges: ranges.collect() }
+        let metadata =
+            response.supported_features.iter().find(|feature| &*feature.name == "metadata.version");
+        ApiVersions {
+            ranges: ranges.collect(),
+            metadata_version_max: metadata.map_or(0, |it| it.max_version),
+        }
+    }
+
+    /// KIP-1276 has added no version of an API.
+    pub(super) fn enforces_subnet_acls(&self) -> bool {
+        /// 4.4-IV1.
+        const METADATA_VERSION: i16 = 32;
+        self.metadata_version_max >= METADATA_VERSION || self.supports(LINK_GROUP, SUBNET_ACLS_SINCE)
     }
 
     /// The lowest and highest supported version of an API, if any.
@@ -115,7 +130,7 @@ mod tests {
     use super::*;
 
     fn offering(api_key: i16, min: i16, max: i16) -> ApiVersions {
-        ApiVersions { ranges: HashMap::from([(api_key, (min, max))]) }
+        ApiVersions { ranges: HashMap::from([(api_key, (min, max))]), ..ApiVersions::default() }
     }
 
     #[test]

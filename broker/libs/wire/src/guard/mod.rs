@@ -9,6 +9,7 @@
 //! messages and versions). The guard does not check what a message means.
 
 mod messages;
+pub mod repeated;
 pub mod sample;
 mod schema;
 pub mod translate;
@@ -60,8 +61,21 @@ pub enum GuardError {
     },
 }
 
-/// Checks a request's body (without its header) before it is decoded. Returns at most how many bytes decoding
-/// takes.
+/// What a message that has passed the guard contains.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Size {
+    /// The most memory that decoding takes.
+    pub decoded_bytes: usize,
+    /// The elements of all arrays of structures.
+    pub structures: usize,
+    /// The elements of all arrays of numbers or strings.
+    pub values: usize,
+    /// A string counts once, and again for each element that it names. For example, a handler may repeat a topic's
+    /// name in the error of each partition.
+    pub text_bytes: usize,
+}
+
+/// Checks a request's body (without its header) before it is decoded.
 ///
 /// `budget_bytes` limits the memory of the decoded structures; strings and blobs are slices of the frame and
 /// do not count. Private APIs pass: their decoders do these checks themselves.
@@ -70,9 +84,9 @@ pub fn check_request(
     api_version: i16,
     body: &[u8],
     budget_bytes: usize,
-) -> Result<usize, GuardError> {
+) -> Result<Size, GuardError> {
     if versions::is_private(api_key) {
-        return Ok(0);
+        return Ok(Size::default());
     }
     let message = find(api_key).map(|api| &api.request);
     check(message, api_key, api_version, body, budget_bytes)
@@ -84,9 +98,9 @@ pub fn check_response(
     api_version: i16,
     body: &[u8],
     budget_bytes: usize,
-) -> Result<usize, GuardError> {
+) -> Result<Size, GuardError> {
     if versions::is_private(api_key) {
-        return Ok(0);
+        return Ok(Size::default());
     }
     let message = find(api_key).map(|api| &api.response);
     check(message, api_key, api_version, body, budget_bytes)
@@ -126,15 +140,14 @@ fn check(
     api_version: i16,
     body: &[u8],
     budget_bytes: usize,
-) -> Result<usize, GuardError> {
+) -> Result<Size, GuardError> {
     let Some(message) = message.filter(|message| message.versions.contains(&api_version)) else {
         return Err(GuardError::Unsupported { api_key, api_version });
     };
-    let left = walk::walk(message, api_version, body, budget_bytes).map_err(|stop| match stop {
+    walk::walk(message, api_version, body, budget_bytes).map_err(|stop| match stop {
         Stop::Malformed(position, field, reason) => {
             GuardError::Malformed { api_key, api_version, position, field, reason }
         }
         Stop::Budget => GuardError::Budget { api_key, api_version, budget_bytes },
-    })?;
-    Ok(budget_bytes - left)
+    })
 }

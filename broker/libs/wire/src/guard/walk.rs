@@ -1,5 +1,6 @@
 //! Walks over a message's bytes field by field, as its schema prescribes.
 
+use super::Size;
 use super::schema::{Kind, Message, Struct};
 use crate::varint;
 
@@ -22,13 +23,22 @@ pub(super) enum Stop {
 }
 
 /// Walks over the message at the start of `body`. Bytes after its last field are ignored, as in Kafka:
-/// librdkafka sends some after a Metadata request for all topics. Returns what is left of the budget.
-pub(super) fn walk(message: &Message, version: i16, body: &[u8], budget_bytes: usize) -> Result<usize, Stop> {
+/// librdkafka sends some after a Metadata request for all topics.
+pub(super) fn walk(message: &Message, version: i16, body: &[u8], budget_bytes: usize) -> Result<Size, Stop> {
     let flexible = version >= message.flexible_from;
-    let mut walk = Walk { body, position: 0, version, flexible, budget_bytes, field: "message" };
+    let mut walk = Walk {
+        body,
+        position: 0,
+        version,
+        flexible,
+        budget_bytes,
+        field: "message",
+        size: Size::default(),
+        enclosing_text_bytes: 0,
+    };
     walk.spend(message.root.decoded_bytes().saturating_add(BASE_BYTES))?;
     walk.kind(&message.root)?;
-    Ok(walk.budget_bytes)
+    Ok(walk.size)
 }
 
 struct Walk<'a> {
@@ -38,6 +48,9 @@ struct Walk<'a> {
     flexible: bool,
     budget_bytes: usize,
     field: &'static str,
+    size: Size,
+    /// The strings so far in the current structure, and in the structures around it.
+    enclosing_text_bytes: usize,
 }
 
 impl<'a> Walk<'a> {
@@ -50,13 +63,8 @@ impl<'a> Walk<'a> {
     }
 
     fn spend(&mut self, bytes: usize) -> Result<(), Stop> {
-        match self.budget_bytes.checked_sub(bytes) {
-            Some(left) => {
-                self.budget_bytes = left;
-                Ok(())
-            }
-            None => Err(Stop::Budget),
-        }
+        self.size.decoded_bytes = self.size.decoded_bytes.saturating_add(bytes);
+        if self.size.decoded_bytes > self.budget_bytes { Err(Stop::Budget) } else { Ok(()) }
     }
 
     fn take(&mut self, count: usize) -> Result<&'a [u8], Stop> {
@@ -110,6 +118,8 @@ impl<'a> Walk<'a> {
                 if std::str::from_utf8(self.take(length)?).is_err() {
                     return self.stop("it is not UTF-8");
                 }
+                self.enclosing_text_bytes += length;
+                self.size.text_bytes = self.size.text_bytes.saturating_add(length);
             }
             Kind::Blob { nullable } => {
                 if let Some(length) = self.length(true, *nullable)? {
@@ -137,11 +147,23 @@ impl<'a> Walk<'a> {
             return self.stop("its count exceeds the bytes that are left");
         }
         self.spend(count.saturating_mul(element.decoded_bytes()))?;
+        let enclosing_text_bytes = self.enclosing_text_bytes;
+        self.size.text_bytes =
+            self.size.text_bytes.saturating_add(count.saturating_mul(enclosing_text_bytes));
+        if matches!(element, Kind::Struct(_)) {
+            self.size.structures += count;
+        } else {
+            self.size.values += count;
+        }
         if let Kind::Fixed(size) = element {
             self.take(count.saturating_mul(*size))?;
             return Ok(());
         }
-        (0..count).try_for_each(|_| self.kind(element))
+        for _ in 0..count {
+            self.kind(element)?;
+            self.enclosing_text_bytes = enclosing_text_bytes;
+        }
+        Ok(())
     }
 
     fn structure(&mut self, structure: &Struct) -> Result<(), Stop> {

@@ -56,6 +56,9 @@ pub struct ForwardingAccess {
     /// The broker's bootstrap addresses for the source that now lead to another cluster.
     #[serde(default)]
     pub switched_addresses: Vec<String>,
+    /// Whether the broker rejects its clients' writes, because only the source has an authorizer.
+    #[serde(default)]
+    pub bypasses_acls: bool,
 }
 
 /// What to do with the producers of topics.

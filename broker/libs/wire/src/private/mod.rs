@@ -72,6 +72,9 @@ pub const STANDBY_SINCE: i16 = 4;
 pub const FORWARDS_SINCE: i16 = 5;
 /// Version of LinkGroup from which on brokers know [`GroupOp::ServeOffsets`].
 pub const SERVES_OFFSETS_SINCE: i16 = 6;
+/// Version of LinkGroup from which on brokers enforce the ACLs for subnets. Their `metadata.version` does not say so,
+/// because tools infer other features from that level.
+pub const SUBNET_ACLS_SINCE: i16 = 7;
 
 /// Most partitions of one topic on a broker with these APIs. Apache Kafka's controller creates at most as
 /// many at a time; the limit keeps requests and metadata entries small.

@@ -10,7 +10,7 @@ use crate::metadata::config::WRITTEN_BACK;
 use crate::security::{AuthorizerKind, Principal};
 
 fn with_acls(config: &mut BrokerConfig) {
-    config.authorizer = AuthorizerKind::Acls;
+    config.authorizer = Some(AuthorizerKind::Acls);
     config.super_users = vec![Principal::user("admin")];
 }
 

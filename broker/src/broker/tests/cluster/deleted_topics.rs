@@ -149,7 +149,7 @@ fn a_coordinator_that_missed_the_deletion_does_not_give_the_offsets_to_a_new_top
     world.kill(1);
     world.run(async move |client| {
         let store = location(&client, now, objects);
-        let deleted = trash::deletion(&image, image.topic("events").unwrap(), store.env.now_ms());
+        let deleted = trash::deletion(&image, image.topic("events").unwrap(), store.env.now_ms(), None);
         let metadata = crate::metadata::Metadata::open_existing(store.store, store.env).await.unwrap();
         metadata.propose_all(vec![deleted, topic("events", 9, 1).into()]).await.unwrap();
     });
@@ -230,7 +230,7 @@ fn only_a_new_store_keeps_topics_and_only_for_a_day_and_up_to_a_limit() {
     for (number, format) in [(0, Format::V1), (1, Format::V2), (2, Format::V2), (3, Format::V2)] {
         image.format = format;
         image.apply(&topic("events", number, 4_000).into()).unwrap();
-        let entry = trash::deletion(&image, image.topic("events").unwrap(), number as i64);
+        let entry = trash::deletion(&image, image.topic("events").unwrap(), number as i64, None);
         assert_eq!(matches!(entry, Entry::TopicDeleted(_)), format == Format::V1);
         image.apply(&entry).unwrap();
     }

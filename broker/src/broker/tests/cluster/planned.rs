@@ -252,9 +252,9 @@ fn rejection(world: &mut World, node_id: i32) -> String {
 fn a_broker_without_an_authorizer_cannot_join_brokers_that_have_one() {
     let mut world = World::new(1);
     world.config.cluster.as_mut().unwrap().broker_principals = vec![Principal::anonymous()];
-    world.config.authorizer = AuthorizerKind::Acls;
+    world.config.authorizer = Some(AuthorizerKind::Acls);
     world.start_all(1..=1);
-    world.config.authorizer = AuthorizerKind::None;
+    world.config.authorizer = None;
     assert!(rejection(&mut world, 2).contains("broker 1 enforces ACLs"));
 }
 

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 
 use futures::FutureExt;
 use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_acls_response::DescribeAclsResource;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    ApiKey, DescribeClusterRequest, EndTxnRequest, MetadataRequest, ProducerId, TransactionalId,
+    ApiKey, DescribeAclsRequest, DescribeAclsResponse, DescribeClusterRequest, EndTxnRequest,
+    MetadataRequest, ProducerId, TransactionalId,
 };
+use towpath_acl::{ANY, Operation, ResourceType};
 
 use super::{Each, name, only, text};
 use crate::client::{Capability, Client, ClientError, To};
@@ -101,6 +104,72 @@ async fn on_cluster(client: &Client) -> Result<i32, ClientError> {
         }
         Err(error) => Err(error),
     }
+}
+
+/// Whether the cluster restricts what a principal may do.
+///
+/// # Errors
+/// The cluster does not respond.
+pub async fn has_authorizer(client: &Client) -> Result<bool, ClientError> {
+    if is_denied_describe(client).await {
+        return Ok(true);
+    }
+    let of_one_group = all_acls()
+        .with_resource_type_filter(ResourceType::Group as i8)
+        .with_resource_name_filter(Some(text("towpath")));
+    match describe_acls(client, of_one_group).await {
+        Ok(_) => Ok(true),
+        // An old or managed cluster does not show its ACLs. If it requires a login, it is assumed to restrict access.
+        Err(ClientError::Unsupported { .. }) => Ok(client.config().security.has_login()),
+        Err(error) => match error.code() {
+            Some(code) if !code.is_retriable() => Ok(code != ResponseError::SecurityDisabled),
+            _ => Err(error),
+        },
+    }
+}
+
+/// All ACLs of the cluster, or `None` if it does not show them to this client.
+///
+/// # Errors
+/// The cluster does not respond.
+pub async fn visible_acls(client: &Client) -> Result<Option<Vec<DescribeAclsResource>>, ClientError> {
+    if is_denied_describe(client).await {
+        return Ok(None);
+    }
+    match describe_acls(client, all_acls()).await {
+        Ok(listed) => Ok(Some(listed.resources)),
+        Err(ClientError::Unsupported { .. }) => Ok(None),
+        Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// A denied DescribeAcls request would show the same, but would appear in the cluster's audit log.
+async fn is_denied_describe(client: &Client) -> bool {
+    let allowed = cluster_operations(client).await.unwrap_or(OPERATIONS_NOT_REPORTED);
+    allowed != OPERATIONS_NOT_REPORTED && allowed & Operation::Describe.bit() == 0
+}
+
+/// The filter that matches every ACL.
+pub fn all_acls() -> DescribeAclsRequest {
+    DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY)
+}
+
+async fn describe_acls(
+    client: &Client,
+    request: DescribeAclsRequest,
+) -> Result<DescribeAclsResponse, ClientError> {
+    let response = client.send(To::Any, request).boxed().await?;
+    let message = response.error_message.as_deref();
+    ClientError::check("DescribeAcls", || "the ACLs".into(), response.error_code, message)?;
+    Ok(response)
 }
 
 /// Whether the client has IdempotentWrite on the cluster; `None` where producers do not need it. The release

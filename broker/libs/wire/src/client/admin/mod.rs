@@ -22,8 +22,8 @@ mod users;
 use std::collections::BTreeMap;
 
 pub use authorized::{
-    OPERATIONS_NOT_REPORTED, TopicOperations, cluster_operations, has_idempotent_write,
-    may_write_transactional_ids, topic_operations,
+    OPERATIONS_NOT_REPORTED, TopicOperations, all_acls, cluster_operations, has_authorizer,
+    has_idempotent_write, may_write_transactional_ids, topic_operations, visible_acls,
 };
 pub use batches::{ReadBatches, committed, fetch_request, first_batch, read_batches};
 pub use configs::{ConfigChange, ConfigResource, ConfigSource, ConfigValue, alter_configs, describe_configs};

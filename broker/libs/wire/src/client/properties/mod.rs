@@ -7,7 +7,7 @@
 mod jaas;
 mod sasl;
 mod settings;
-mod syntax;
+pub(super) mod syntax;
 mod tls;
 mod unsupported;
 mod write;

@@ -38,7 +38,7 @@ pub(super) fn parse(bytes: &[u8], is_verbatim: impl Fn(&str) -> bool) -> BTreeMa
 }
 
 /// UTF-16 with a byte order mark (Windows PowerShell writes it), UTF-8, or else Java's default ISO-8859-1.
-fn decode(bytes: &[u8]) -> String {
+pub(in crate::client) fn decode(bytes: &[u8]) -> String {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };

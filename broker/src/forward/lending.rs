@@ -1,0 +1,169 @@
+//! Keeps the broker from lending its permissions on a source.
+//!
+//! The source authorizes a forwarded request as the broker's own, so the broker must have checked the sender first. It
+//! has not if it has no authorizer, or if it allows everyone a resource without ACLs. It then forwards nothing that the
+//! source may restrict, except for its own user.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::describe_acls_response::DescribeAclsResource;
+use towpath_acl::WILDCARD;
+use towpath_env::retry::{Failure, RetryPolicy, retry};
+use towpath_wire::client::admin::{has_authorizer, visible_acls};
+use towpath_wire::client::{Client, ClientError};
+
+use super::{Forwarding, Source};
+use crate::config::BrokerConfig;
+use crate::metadata::{Image, TopicImage};
+use crate::security::Principal;
+use crate::security::acl::{Acl, Acls, Operation, Pattern, Permission, Resource, ResourceType};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the source has ACLs, but this broker allows every client, so it passes nothing on to the source; fix: {}",
+    BypassesAcls::FIX
+)]
+pub struct BypassesAcls {
+    /// A change of ACLs can end the rejection, as when the link copies them, or a rollback removes its deny ACLs.
+    pub is_retriable: bool,
+}
+
+impl BypassesAcls {
+    pub const FIX: &str = "set `authorizer: acls` without `allow_everyone_if_no_acl_found` in the broker \
+                           configuration, and `security: copy` in the plan";
+}
+
+/// The resources on which this broker allows every client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OpenResources {
+    None,
+    WithoutAcls,
+    All,
+}
+
+impl OpenResources {
+    pub fn of(config: &BrokerConfig) -> OpenResources {
+        if !config.has_authorizer() {
+            OpenResources::All
+        } else if config.allow_everyone_if_no_acl_found {
+            OpenResources::WithoutAcls
+        } else {
+            OpenResources::None
+        }
+    }
+}
+
+/// The resources on which a source may allow this broker more than another client.
+pub(super) enum RestrictedResources {
+    None,
+    CoveredBy(Acls),
+    All,
+}
+
+impl Forwarding {
+    pub fn check_sender(
+        &self,
+        image: &Image,
+        source_cluster_id: &str,
+        sender: &Principal,
+        resource: Resource,
+    ) -> Result<(), BypassesAcls> {
+        let Ok(source) = self.source(source_cluster_id) else { return Ok(()) };
+        if source.would_bypass_acls(image, resource) && source.principal() != Some(sender.to_string()) {
+            return Err(BypassesAcls { is_retriable: source.open_resources == OpenResources::WithoutAcls });
+        }
+        Ok(())
+    }
+
+    /// As [`Forwarding::check_sender`], if writes to the topic are forwarded or written back.
+    pub fn check_writer(
+        &self,
+        image: &Image,
+        topic: &TopicImage,
+        sender: &Principal,
+    ) -> Result<(), BypassesAcls> {
+        let Some(mirror) = topic.mirror.as_ref() else { return Ok(()) };
+        if topic.active_link().is_none() {
+            return Ok(());
+        }
+        match self.check_sender(image, &mirror.source_cluster_id, sender, Resource::topic(&topic.name)) {
+            // The producer cutover has compared the ACLs, and has then added its own on the source.
+            Err(error) if error.is_retriable && topic.is_written_back() => Ok(()),
+            checked => checked,
+        }
+    }
+}
+
+impl Source {
+    pub(super) fn would_bypass_acls(&self, image: &Image, resource: Resource) -> bool {
+        let is_open = match self.open_resources {
+            OpenResources::None => false,
+            OpenResources::WithoutAcls => !image.acls.cover(resource),
+            OpenResources::All => true,
+        };
+        is_open
+            && match &*self.restricted_resources.lock() {
+                RestrictedResources::None => false,
+                RestrictedResources::CoveredBy(acls) => acls.cover(resource),
+                RestrictedResources::All => true,
+            }
+    }
+
+    /// Retries until the source responds.
+    pub(super) async fn check_restrictions(&self, client: &Client) {
+        let query = || async { self.query_restrictions(client).await.map_err(Failure::Transient) };
+        let Ok(found) = retry(client.env(), RetryPolicy::FOREVER, query).await else { return };
+        let mut known = self.restricted_resources.lock();
+        if matches!(found, RestrictedResources::All) && !matches!(*known, RestrictedResources::All) {
+            tracing::warn!(source = self.name, "{}", BypassesAcls { is_retriable: false });
+        }
+        *known = found;
+    }
+
+    pub(super) async fn watch_restrictions(&self, client: &Client) {
+        loop {
+            client.env().sleep(CHECK_INTERVAL).await;
+            self.check_restrictions(client).await;
+        }
+    }
+
+    async fn query_restrictions(&self, client: &Client) -> Result<RestrictedResources, ClientError> {
+        if !has_authorizer(client).await? {
+            return Ok(RestrictedResources::None);
+        }
+        // Without a login, the broker is `User:ANONYMOUS` like any client, and only its address can give it more.
+        if !client.config().security.has_login() {
+            let mut resources = visible_acls(client).await?.unwrap_or_default();
+            resources.retain(|resource| resource.acls.iter().any(|acl| &*acl.host != WILDCARD));
+            return Ok(RestrictedResources::CoveredBy(covering(&resources)));
+        }
+        // The login may be a super user, so a resource without ACLs is open only if the broker's configuration says so.
+        if self.open_resources == OpenResources::All {
+            return Ok(RestrictedResources::All);
+        }
+        Ok(match visible_acls(client).await? {
+            Some(resources) => RestrictedResources::CoveredBy(covering(&resources)),
+            None => RestrictedResources::All,
+        })
+    }
+}
+
+/// One ACL for each of the patterns, because only [`Acls::cover`] reads them.
+fn covering(resources: &[DescribeAclsResource]) -> Acls {
+    let mut acls = Acls::default();
+    for resource in resources {
+        let Some(resource_type) = ResourceType::from_code(resource.resource_type) else { continue };
+        acls.insert(Acl {
+            resource_type,
+            name: resource.resource_name.to_string(),
+            pattern: Pattern::from_code(resource.pattern_type).unwrap_or(Pattern::Prefixed),
+            principal: Principal::anonymous(),
+            host: WILDCARD.to_owned(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        });
+    }
+    acls
+}

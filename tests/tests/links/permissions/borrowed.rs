@@ -1,0 +1,87 @@
+//! No client gets a permission through Towpath that the source denies it.
+
+use serde_json::json;
+use towpath_plans::Side;
+use towpath_plans::acls::ResourceType;
+use towpath_plans::alarms::AlarmKind;
+use towpath_plans::transition::MoveKind;
+use towpath_tests::wait;
+use towpath_wire::client::admin::{NewTopic, create_topic};
+
+use super::Brokers;
+use super::estate::{Acl, FAMILY, LIMIT, TOPIC, producer_at_source};
+use super::migration::Command;
+use crate::discovery::commands::add_acls;
+
+/// With these, `worker` may write from every address but those of this machine.
+pub const WORKER_ACLS: [&str; 2] = [
+    "--deny-principal User:worker --deny-host 127.0.0.0/8 --operation Write --topic views",
+    "--allow-principal User:worker --operation Write --topic views",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_without_an_authorizer_forwards_no_write_to_a_source_with_acls() {
+    let (brokers, estate) = Brokers::start(json!({ "authorizer": "none" })).await;
+    let folder = brokers.folder.path();
+    estate.succeeds(Command::Link).await;
+    estate.produce_as("ranker", folder, Side::Source).await.unwrap_err();
+    let denied = estate.produce_as("ranker", folder, Side::Target).await.unwrap_err();
+    assert!(format!("{denied:#}").contains("authorizer: acls"), "{denied:#}");
+    // The broker's own user gains nothing by forwarding. Its record is the first after the initial ten.
+    assert_eq!(estate.produce_as("forwarder", folder, Side::Target).await.unwrap(), 10);
+
+    // The write-back would lend the link's permissions in the same way.
+    let blocked = estate.blocked(Command::Producers(MoveKind::Cutover)).await;
+    assert!(blocked.contains("authorizer: acls"), "{blocked}");
+    estate.await_alarm(AlarmKind::MissingPermission, "lacks an authorizer", true).await;
+    brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_has_lost_its_authorizer_accepts_no_write_that_is_written_back() {
+    let (brokers, estate) = Brokers::start(json!({ "authorizer": "none" })).await;
+    let folder = brokers.folder.path();
+    let written_back = NewTopic::new(TOPIC, 1)
+        .with_config("towpath.mirror.link", FAMILY)
+        .with_config("towpath.mirror.source.cluster.id", estate.source.admin.cluster_id())
+        .with_config("towpath.mirror.state", "written-back");
+    create_topic(&estate.target.admin, written_back).await.unwrap();
+    let denied = wait::until("the broker to reach the source", LIMIT, async || {
+        Ok(estate.produce_as("ranker", folder, Side::Target).await.err())
+    });
+    let denied = denied.await.unwrap();
+    assert!(format!("{denied:#}").contains("authorizer: acls"), "{denied:#}");
+    brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_allows_everyone_forwards_writes_only_once_the_topic_has_acls() {
+    let (brokers, estate) = Brokers::start(json!({ "allow_everyone_if_no_acl_found": true })).await;
+    let folder = brokers.folder.path();
+    let on_topic =
+        || estate.granted.iter().filter(|acl| (acl.side, acl.kind) == (Side::Target, ResourceType::Topic));
+    estate.remove(on_topic()).await;
+    estate.succeeds(Command::Link).await;
+    let denied = estate.produce_as("ranker", folder, Side::Target).await.unwrap_err();
+    assert!(format!("{denied:#}").contains("allow_everyone_if_no_acl_found"), "{denied:#}");
+
+    estate.add(on_topic().chain([&Acl { side: Side::Target, ..producer_at_source() }])).await;
+    estate.produce_as("ranker", folder, Side::Target).await.unwrap_err();
+    assert_eq!(estate.produce_as_shop(folder, Side::Target).await.unwrap(), 10);
+    brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bundled_broker_enforces_a_copied_deny_acl_for_a_subnet() {
+    let (brokers, mut estate) = Brokers::start(json!({})).await;
+    estate.grant_everything().await;
+    for acl in WORKER_ACLS {
+        add_acls(&estate.source.admin, acl).await;
+    }
+    estate.plan.push_str("security: copy\n");
+    estate.succeeds(Command::Link).await;
+    estate.service.family(FAMILY).unwrap().access.as_ref().unwrap().sync().await;
+    estate.produce_as_shop(brokers.folder.path(), Side::Target).await.unwrap();
+    estate.produce_as("worker", brokers.folder.path(), Side::Target).await.unwrap_err();
+    brokers.stop(estate).await;
+}
