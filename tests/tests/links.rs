@@ -74,6 +74,8 @@ mod restores;
 mod second_migration;
 #[path = "links/source_watch.rs"]
 mod source_watch;
+#[path = "links/stalled_requests.rs"]
+mod stalled_requests;
 #[path = "links/start/mod.rs"]
 mod start;
 #[path = "links/starvation.rs"]

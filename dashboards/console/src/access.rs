@@ -2,17 +2,23 @@
 //! sites.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::body::Bytes;
+use axum::body::{Body, to_bytes};
 use axum::extract::{RawQuery, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
+use tokio::time::timeout;
 use towpath_linker::http::guard::Caller;
 
 use crate::view::{Card, Field, Form, Notice, Page, Style, Tone};
 use crate::visit::{Fields, Submission};
 use crate::{Console, paths};
+
+/// Anybody can send the login form, so it has narrow limits, and does not count as a request of the API.
+const LOGIN_WITHIN: Duration = Duration::from_secs(3);
+const LOGIN_BYTES_MAX: usize = 64 * 1024;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
@@ -54,8 +60,11 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
 }
 
 /// Middleware: passes the session on, or redirects to the login.
-pub async fn authenticate(State(console): State<Arc<Console>>, mut request: Request, next: Next) -> Response {
-    let session = match console.gateway.local_caller(request.headers()) {
+pub async fn authenticate(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    let local_caller = console.gateway.local_caller(&parts).await;
+    let mut request = Request::from_parts(parts, body);
+    let session = match local_caller {
         Ok(Some(_)) => Some(console.sessions.local.clone()),
         Ok(None) => cookies(&console, request.headers()).find_map(|cookie| console.sessions.get(cookie)),
         Err(problem) => return rejected(&problem.message, &problem.fix.unwrap_or_default()),
@@ -71,7 +80,7 @@ pub async fn authenticate(State(console): State<Arc<Console>>, mut request: Requ
         return page.anonymous(StatusCode::SERVICE_UNAVAILABLE);
     }
     request.extensions_mut().insert(session);
-    next.run(request).await
+    console.gateway.serve(request, next).await
 }
 
 pub async fn login_page(
@@ -99,7 +108,12 @@ pub async fn login_page(
     login_form(query.get("next"), without_cookie.or(ended)).anonymous(StatusCode::OK)
 }
 
-pub async fn log_in(State(console): State<Arc<Console>>, headers: HeaderMap, body: Bytes) -> Response {
+pub async fn log_in(State(console): State<Arc<Console>>, headers: HeaderMap, body: Body) -> Response {
+    let body = match timeout(LOGIN_WITHIN, to_bytes(body, LOGIN_BYTES_MAX)).await {
+        Ok(Ok(body)) => body,
+        Ok(Err(_)) => return StatusCode::PAYLOAD_TOO_LARGE.into_response(),
+        Err(_) => return (StatusCode::REQUEST_TIMEOUT, [(header::CONNECTION, "close")]).into_response(),
+    };
     let form = Fields::parse(&body);
     let Some(caller) = console.gateway.holder_of(form.get("token").trim()) else {
         let notice = Notice::new(Tone::Bad, "The token is not valid for this service.")

@@ -67,6 +67,10 @@ pub struct ServiceConfig {
     /// records callers as unauthenticated.
     #[serde(default)]
     pub tokens: Vec<TokenConfig>,
+    /// Without `tokens`, accepts requests only from root and from the user of this machine who runs the service.
+    /// `towpath discover` sets it if Towpath logs in to a cluster.
+    #[serde(default)]
+    pub owner_only: bool,
     /// The web console, which is served at `/console` on the address of the HTTP API.
     #[serde(default)]
     pub console: ConsoleConfig,
@@ -300,11 +304,11 @@ pub struct Limits {
     pub fetch_wait_ms: u64,
     /// How often the service checks the source for changes to topics, topic IDs and configs.
     pub topic_check_ms: u64,
-    /// The maximum number of concurrent API requests, and separately of event streams. Further requests
+    /// The maximum number of concurrent authenticated requests, and separately of event streams. Further requests
     /// receive status 503. Metric: `http_refused_total`.
     pub http_requests_max: usize,
-    /// The maximum number of API connections, capped at a quarter of the process's open file limit. Further
-    /// connections are closed. Metric: `http_connections`.
+    /// The maximum number of API connections, capped at a quarter of the process's open file limit. A further
+    /// connection replaces an unauthenticated one, or is closed. Metric: `http_connections`.
     pub http_connections_max: usize,
     /// The time in which a client must send the complete headers of its next request. Otherwise, the
     /// connection is closed.

@@ -5,13 +5,17 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::http::{HeaderMap, Request, header};
+use axum::http::request::Parts;
+use axum::http::{Request, header};
+use axum::middleware::Next;
+use axum::response::Response;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tower::ServiceExt;
 use towpath_api::{ErrorDocument, Problem};
 
 use super::guard::{Caller, Guard, Right, refuse_other_hosts};
+use super::limits::Limiter;
 use crate::service::Service;
 
 /// What the console gets from the API.
@@ -21,6 +25,7 @@ pub struct Gateway {
     /// The API's routes behind their role checks, without the authentication by bearer token.
     pub(super) routes: Router,
     pub(super) guard: Arc<Guard>,
+    pub(super) limiter: Arc<Limiter>,
 }
 
 impl Gateway {
@@ -33,13 +38,19 @@ impl Gateway {
     /// tokens.
     ///
     /// # Errors
-    /// The request names another host, as after DNS rebinding.
-    pub fn local_caller(&self, headers: &HeaderMap) -> Result<Option<Caller>, Problem> {
+    /// The request names another host, as after DNS rebinding, or comes from another user of this machine.
+    pub async fn local_caller(&self, request: &Parts) -> Result<Option<Caller>, Problem> {
         if self.guard.has_tokens() {
             return Ok(None);
         }
-        refuse_other_hosts(headers).map_err(Problem::from)?;
+        refuse_other_hosts(&request.headers)?;
+        self.guard.check_user(request.extensions.get()).await?;
         Ok(Some(Caller::Unauthenticated))
+    }
+
+    /// Serves the request of an authenticated caller, within the API's limit of concurrent requests.
+    pub async fn serve(&self, request: Request<Body>, next: Next) -> Response {
+        self.limiter.serve(request, next).await
     }
 
     /// `path` must be percent-encoded.

@@ -8,11 +8,12 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use towpath_api::{Request, RequestOptions, WORKER_PATH};
+use towpath_http::Peer;
 use towpath_plans::evidence::Actor;
 
 use super::problem::Refusal;
 pub use towpath_linker_base::config::Right;
-use towpath_linker_base::config::{Role, TokenConfig, resolve_secret};
+use towpath_linker_base::config::{Role, ServiceConfig, TokenConfig, resolve_secret};
 use towpath_linker_base::error::LinkerError;
 
 /// Browsers send it to say which site a request comes from; scripts do not.
@@ -71,6 +72,7 @@ fn printable(claimed: &str) -> String {
 /// The service's tokens, by digest: digests have one length, and do not reveal the token.
 pub struct Guard {
     tokens: Vec<(blake3::Hash, Caller)>,
+    is_owner_only: bool,
 }
 
 impl Guard {
@@ -102,7 +104,11 @@ impl Guard {
             }
             known.push((digest, Caller::Holder { name: token.name.clone(), role: token.role }));
         }
-        Ok(Guard { tokens: known })
+        Ok(Guard { tokens: known, is_owner_only: false })
+    }
+
+    pub fn of(config: &ServiceConfig) -> Result<Guard, LinkerError> {
+        Ok(Guard { is_owner_only: config.owner_only, ..Guard::new(&config.tokens)? })
     }
 
     /// Who calls with these headers.
@@ -148,11 +154,25 @@ impl Guard {
         !self.tokens.is_empty()
     }
 
-    /// Whether the page is served to unauthenticated clients too. Such pages name no cluster, family or group
-    /// to them.
-    fn is_open(path: &str) -> bool {
-        matches!(path, "/healthz" | "/readyz")
+    /// Without tokens, `owner_only` admits only the service's own user.
+    pub(super) async fn check_user(&self, peer: Option<&Peer>) -> Result<(), Refusal> {
+        if self.has_tokens() || !self.is_owner_only {
+            return Ok(());
+        }
+        match peer {
+            Some(peer) if peer.is_own_user().await => Ok(()),
+            _ => Err(Refusal::caller(
+                StatusCode::FORBIDDEN,
+                "this service accepts only the user of this machine who started it (`owner_only`)",
+                "run the command as that user, or add `tokens` to the service configuration and restart the service",
+            )),
+        }
     }
+}
+
+/// Whether the page is served to unauthenticated clients too. Such pages name no cluster, family or group to them.
+pub(super) fn is_probe(path: &str) -> bool {
+    matches!(path, "/healthz" | "/readyz")
 }
 
 /// Middleware: admits the caller, and passes it on to the handlers.
@@ -161,8 +181,9 @@ pub async fn admit(
     mut request: HttpRequest,
     next: Next,
 ) -> Response {
-    let open = Guard::is_open(request.uri().path()) && !guard.tokens.is_empty();
-    let admitted = guard.admit(request.headers()).and_then(|caller| {
+    let open = is_probe(request.uri().path()) && (guard.has_tokens() || guard.is_owner_only);
+    let user = guard.check_user(request.extensions().get()).await;
+    let admitted = user.and_then(|()| guard.admit(request.headers())).and_then(|caller| {
         // Even `/readyz` and some errors name clusters and families, which a worker's token must not read.
         if caller.may(Right::Read) || request.uri().path() == WORKER_PATH {
             return Ok(caller);
@@ -282,7 +303,7 @@ mod tests {
             let caller = Caller::Holder { name: role.as_str().into(), role };
             (blake3::hash(token.as_bytes()), caller)
         });
-        Guard { tokens: tokens.collect() }
+        Guard { tokens: tokens.collect(), is_owner_only: false }
     }
 
     async fn who(Extension(caller): Extension<Caller>) -> String {

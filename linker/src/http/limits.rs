@@ -9,8 +9,10 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use prometheus::{IntCounter, Registry};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use towpath_http::Peer;
 use towpath_linker_base::error::LinkerError;
 
+use super::guard::is_probe;
 use super::problem::Refusal;
 
 /// Bytes of a request's body: a plan of some thousand groups.
@@ -20,7 +22,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// Counts the requests and streams of events under way.
 pub struct Limiter {
-    requests: Arc<Semaphore>,
+    requests: Semaphore,
     streams: Arc<Semaphore>,
     limit: usize,
     refused: IntCounter,
@@ -36,8 +38,8 @@ impl Limiter {
         );
         let refused = refused.map_err(broken)?;
         registry.register(Box::new(refused.clone())).map_err(broken)?;
-        let semaphore = || Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
-        Ok(Arc::new(Limiter { requests: semaphore(), streams: semaphore(), limit, refused }))
+        let semaphore = || Semaphore::new(limit.min(Semaphore::MAX_PERMITS));
+        Ok(Arc::new(Limiter { requests: semaphore(), streams: Arc::new(semaphore()), limit, refused }))
     }
 
     /// A permit for one more stream of events.
@@ -52,22 +54,27 @@ impl Limiter {
         self.refused.inc();
         Refusal::busy(format!("{} {what} (limits.http_requests_max)", self.limit))
     }
-}
 
-/// Middleware: over the limit a request is refused at once, never queued.
-pub async fn limit_requests(State(limiter): State<Arc<Limiter>>, request: Request, next: Next) -> Response {
-    // A liveness probe must always get an answer.
-    if request.uri().path() == "/healthz" {
-        return next.run(request).await;
-    }
-    match limiter.requests.clone().try_acquire_owned() {
-        Ok(_permit) => next.run(request).await,
-        Err(_) => {
-            let mut response = limiter.full("requests are in progress").into_response();
-            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
-            response
+    /// Serves the request of an authenticated caller. Over the limit it is rejected at once, and never queued.
+    pub async fn serve(&self, request: Request, next: Next) -> Response {
+        if let Some(peer) = request.extensions().get::<Peer>() {
+            peer.mark_authenticated();
+        }
+        match self.requests.try_acquire() {
+            Ok(_permit) => next.run(request).await,
+            Err(_) => {
+                let mut response = self.full("requests are in progress").into_response();
+                response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+                response
+            }
         }
     }
+}
+
+/// Middleware that runs after the authentication, so that other clients cannot use up the limit. A probe reads only
+/// the service's memory, and must always get a response.
+pub async fn limit_requests(State(limiter): State<Arc<Limiter>>, request: Request, next: Next) -> Response {
+    if is_probe(request.uri().path()) { next.run(request).await } else { limiter.serve(request, next).await }
 }
 
 /// Middleware: a request that is not answered in time gets an error; what it has started continues.

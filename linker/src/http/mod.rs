@@ -92,7 +92,7 @@ impl Api {
     pub fn new(config: &ServiceConfig, registry: &Registry, report: ReportPage) -> Result<Api, LinkerError> {
         gauges::register(registry, &config.limits)?;
         Ok(Api {
-            guard: Arc::new(Guard::new(&config.tokens)?),
+            guard: Arc::new(Guard::of(config)?),
             limiter: Limiter::new(config.limits.http_requests_max, registry)?,
             server: connections::server(config, registry)?,
             registry: registry.clone(),
@@ -171,18 +171,17 @@ fn with_console(shared: Shared, guard: Arc<Guard>, console: Option<Console>) -> 
     let api = router(shared.clone(), guard.clone());
     let Some(console) = console.filter(|_| shared.service.config().console.enabled) else { return api };
     let (service, limiter) = (shared.service.clone(), shared.limiter.clone());
-    console(Gateway { service, routes: for_known_caller(shared), guard })
+    console(Gateway { service, routes: for_known_caller(shared), guard, limiter })
         .layer(DefaultBodyLimit::max(limits::BODY_BYTES_MAX))
         .layer(from_fn(limits::limit_time))
-        .layer(from_fn_with_state(limiter, limits::limit_requests))
         .fallback_service(api)
 }
 
 fn router(shared: Shared, guard: Arc<Guard>) -> Router {
     let limiter = shared.limiter.clone();
     for_known_caller(shared)
-        .layer(from_fn_with_state(guard, guard::admit))
         .layer(from_fn_with_state(limiter, limits::limit_requests))
+        .layer(from_fn_with_state(guard, guard::admit))
 }
 
 fn for_known_caller(shared: Shared) -> Router {

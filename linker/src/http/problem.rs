@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use towpath_api::{ERROR_SCHEMA, ErrorDocument, Problem};
 use towpath_linker_base::error::LinkerError;
+use towpath_plans::discovery::printable;
 
 /// An answer that is not a success.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,7 +46,11 @@ impl From<LinkerError> for Refusal {
             | LinkerError::Cache { .. } => StatusCode::SERVICE_UNAVAILABLE,
             LinkerError::Bug(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let (message, fix) = error.message_and_fix();
+        let (mut message, mut fix) = error.message_and_fix();
+        // The problems of a plan have a line each. Any other line break comes from a name.
+        if !matches!(error, LinkerError::Plan(_)) {
+            (message, fix) = (printable(&message), printable(&fix));
+        }
         Refusal { status, problem: Problem { kind: error.kind().as_str().into(), message, fix: Some(fix) } }
     }
 }

@@ -34,10 +34,10 @@ pub(super) fn router(
         .route("/readyz", get(ready))
         .merge(metrics.route_layer(from_fn_with_state(Right::Read, guard::require)))
         .fallback(refuse)
+        .layer(from_fn_with_state(limiter, limit_requests))
         .layer(from_fn_with_state(guard, guard::admit))
         .route("/console", get(console))
         .route("/console/{*page}", get(console))
-        .layer(from_fn_with_state(limiter, limit_requests))
         .layer(map_response(mark_as_standby))
         .with_state(active)
 }

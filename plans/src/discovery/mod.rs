@@ -28,7 +28,7 @@ pub use mirror_maker::{
     MissingOffsets, OffsetKeys, copied_topics, is_mirror_maker_key, is_named_like_mirror_offsets,
     is_named_like_offsets, mirror_maker,
 };
-pub(crate) use naming::is_hidden;
+pub use naming::is_hidden;
 pub use naming::{format_size, printable};
 pub use plan_file::{plan_file, proposed_for};
 pub use principals::principals;

@@ -43,7 +43,7 @@ pub(super) fn family_name(wanted: &str, taken: &mut BTreeSet<String>) -> String 
 }
 
 /// Whether the character ends a line, steers a terminal or reorders text.
-pub(crate) fn is_hidden(c: char) -> bool {
+pub fn is_hidden(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
         || matches!(c, '\u{feff}' | '\u{fffe}' | '\u{ffff}')

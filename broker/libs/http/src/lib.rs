@@ -5,7 +5,10 @@
 #![forbid(unsafe_code)]
 
 mod certificate;
+mod local_user;
+mod peers;
 mod server;
 
 pub use certificate::{Certificate, PemFile, PemFiles, TlsFiles, server_config};
+pub use peers::Peer;
 pub use server::{Bounds, Counters, Server, upgraded};

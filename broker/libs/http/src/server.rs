@@ -2,6 +2,7 @@
 //! them gracefully.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +10,16 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use prometheus::{IntCounter, IntGauge};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -24,6 +27,7 @@ use towpath_env::files;
 use towpath_env::rate_limit::RateLimit;
 
 use crate::Certificate;
+use crate::peers::{Peer, Unauthenticated};
 
 /// Delay after a failed accept, for example when too many files are open.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -37,7 +41,7 @@ const NOT_ENCRYPTED: &str = r#"{"schema":"towpath/error/v1","error":{"kind":"cal
 /// What a server may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Open connections; one more is closed at once.
+    /// Open connections. One more replaces an unauthenticated one, or is closed at once.
     pub connections_max: usize,
     /// How long a connection may take until its TLS handshake is done, and then until the head of its next
     /// request is complete.
@@ -51,7 +55,7 @@ pub struct Bounds {
 pub struct Counters {
     /// Open connections.
     pub open: IntGauge,
-    /// Connections closed at once because too many were open.
+    /// Connections closed because too many were open.
     pub refused: IntCounter,
 }
 
@@ -95,7 +99,8 @@ impl Server {
         let connections = TaskTracker::new();
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(self.bounds.head_max);
-        loop {
+        let unauthenticated = Unauthenticated::default();
+        for number in 0.. {
             let accepted = tokio::select! {
                 () = stop.cancelled() => break,
                 accepted = socket.accept() => accepted,
@@ -115,25 +120,24 @@ impl Server {
                     continue;
                 }
             };
-            let Ok(slot) = self.slots.clone().try_acquire_owned() else {
-                self.counters.refused.inc();
-                if let Some(repeated) = self.refusals.due() {
-                    let Bounds { connections_max: open, fix, .. } = self.bounds;
-                    tracing::warn!(%peer, open, repeated, fix, "connection to {} rejected: too many connections are open", self.what);
-                }
-                continue;
-            };
+            let Ok(local) = stream.local_addr() else { continue };
+            let Some(slot) = self.take_slot(peer, &unauthenticated).await else { continue };
             // An upgraded connection carries small messages, which Nagle's algorithm would delay. The call
             // fails only if the connection is already closed.
             let _ = stream.set_nodelay(true);
-            let connection =
-                Connection { builder: builder.clone(), router: router.clone(), stop: stop.clone() };
+            let (client, evicted) = unauthenticated.add(number, local, peer);
+            let connection = Connection {
+                builder: builder.clone(),
+                router: router.clone(),
+                stop: stop.clone(),
+                peer: client,
+            };
             let acceptor =
                 self.certificate.as_ref().map(|certificate| TlsAcceptor::from(certificate.config()));
             let (what, handshakes, head_max) = (self.what, self.handshakes.clone(), self.bounds.head_max);
             let (open, stop) = (self.counters.open.clone(), stop.clone());
             open.inc();
-            connections.spawn(async move {
+            let serving = async move {
                 let failed = match acceptor {
                     None => {
                         connection.serve(stream).await;
@@ -162,6 +166,11 @@ impl Server {
                 {
                     tracing::info!(%peer, %error, repeated, "a client of {what} did not complete the TLS handshake");
                 }
+            };
+            let unauthenticated = unauthenticated.clone();
+            connections.spawn(async move {
+                evicted.run_until_cancelled(serving).await;
+                unauthenticated.remove(number);
                 open.dec();
                 drop(slot);
             });
@@ -169,6 +178,23 @@ impl Server {
         drop(socket);
         connections.close();
         connections.wait().await;
+    }
+
+    async fn take_slot(
+        &self,
+        peer: SocketAddr,
+        unauthenticated: &Unauthenticated,
+    ) -> Option<OwnedSemaphorePermit> {
+        if let Ok(slot) = self.slots.clone().try_acquire_owned() {
+            return Some(slot);
+        }
+        self.counters.refused.inc();
+        if let Some(repeated) = self.refusals.due() {
+            let Bounds { connections_max: open, fix, .. } = self.bounds;
+            tracing::warn!(%peer, open, repeated, fix, "connection to {} rejected: too many connections are open", self.what);
+        }
+        // The evicted connection releases its slot as soon as its task runs.
+        if unauthenticated.evict() { self.slots.clone().acquire_owned().await.ok() } else { None }
     }
 }
 
@@ -197,11 +223,16 @@ struct Connection {
     builder: http1::Builder,
     router: Router,
     stop: CancellationToken,
+    peer: Peer,
 }
 
 impl Connection {
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) {
-        let service = TowerToHyperService::new(self.router);
+        let router = TowerToHyperService::new(self.router);
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(self.peer.clone());
+            router.call(request)
+        });
         let mut connection =
             pin!(self.builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
         // An error ends only this connection: the peer went away, or sent no request in time.
@@ -220,6 +251,7 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
+    use axum::Extension;
     use axum::routing::get;
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, ServerName};
@@ -233,7 +265,7 @@ mod tests {
     const ASK: &[u8] = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
 
     struct Served {
-        address: std::net::SocketAddr,
+        address: SocketAddr,
         server: Arc<Server>,
         stop: CancellationToken,
         ended: tokio::task::JoinHandle<()>,
@@ -248,7 +280,8 @@ mod tests {
         let server = Arc::new(Server::new("a test", bounds, counters, certificate));
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, stop) = (socket.local_addr().unwrap(), CancellationToken::new());
-        let router = Router::new().route("/", get(async || "here"));
+        let log_in = async |Extension(peer): Extension<Peer>| peer.mark_authenticated();
+        let router = Router::new().route("/", get(async || "here")).route("/login", get(log_in));
         let ended = tokio::spawn({
             let (server, stop) = (server.clone(), stop.clone());
             async move { server.serve(socket, router, stop).await }
@@ -263,7 +296,7 @@ mod tests {
         String::from_utf8(answer).unwrap()
     }
 
-    async fn ask(address: std::net::SocketAddr) -> String {
+    async fn ask(address: SocketAddr) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let _ = stream.write_all(ASK).await;
         read(&mut stream).await
@@ -274,15 +307,27 @@ mod tests {
         let served = served(1, 60_000, None).await;
         let counters = &served.server.counters;
         let mut first = TcpStream::connect(served.address).await.unwrap();
-        first.write_all(ASK.split_at(10).0).await.unwrap();
+        first.write_all(b"GET /login HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+        first.read_u8().await.unwrap();
         assert_eq!(ask(served.address).await, "");
         assert_eq!((counters.refused.get(), counters.open.get()), (1, 1));
-        first.write_all(ASK.split_at(10).1).await.unwrap();
+        first.write_all(ASK).await.unwrap();
         assert!(read(&mut first).await.ends_with("here"));
         while counters.open.get() > 0 {
             tokio::task::yield_now().await;
         }
         assert!(ask(served.address).await.ends_with("here"));
+    }
+
+    #[tokio::test]
+    async fn the_oldest_unauthenticated_connection_gives_way() {
+        let served = served(2, 60_000, None).await;
+        let mut oldest = TcpStream::connect(served.address).await.unwrap();
+        let mut newer = TcpStream::connect(served.address).await.unwrap();
+        assert!(ask(served.address).await.ends_with("here"));
+        assert_eq!(read(&mut oldest).await, "");
+        newer.write_all(ASK).await.unwrap();
+        assert!(read(&mut newer).await.ends_with("here"));
     }
 
     #[tokio::test]
@@ -309,7 +354,7 @@ mod tests {
     }
 
     /// The answer to a client that trusts only the certificate in this file.
-    async fn ask_encrypted(address: std::net::SocketAddr, trusted: &std::path::Path) -> io::Result<String> {
+    async fn ask_encrypted(address: SocketAddr, trusted: &std::path::Path) -> io::Result<String> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(trusted).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());

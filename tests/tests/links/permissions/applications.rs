@@ -1,6 +1,9 @@
 //! From `discover` to the instruction to redeploy, with a Kafka cluster as the target that does not know the
 //! applications yet.
 
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,12 +22,15 @@ use towpath_linker_base::cluster::acls::{list_acls, remove_acls};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::Side;
 use towpath_plans::migration::Until;
+use towpath_tests::daemon::{Daemon, get};
 use towpath_tests::estate::cluster::hide_private_apis;
 use towpath_tests::mirroring::produce;
+use towpath_tests::prerequisites::report_skipped;
 use towpath_tests::wait;
 use towpath_wire::client::admin::{NewPassword, NewTopic, create_topic, set_scram_passwords};
 use towpath_wire::scram::Hash;
 
+use super::borrowed::WORKER_ACLS;
 use super::estate::{Cluster, GROUP, LIMIT, PASSWORD, TOPIC, bundled, listeners, partition};
 use crate::discovery::commands::{add_acls, towpath};
 use crate::request;
@@ -274,5 +280,59 @@ async fn discover_uses_every_login_that_it_is_given() {
     assert!(text.starts_with("source: 1 family"), "{text}");
     let plan = std::fs::read_to_string(clusters.folder.path().join("again/views.yaml")).unwrap();
     assert!(plan.contains("\nsecurity: copy"), "{plan}");
+    clusters.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_allow_acl_is_not_copied_to_a_target_that_ignores_its_deny_acl_for_a_subnet() {
+    let clusters = Clusters::start().await;
+    for acl in WORKER_ACLS {
+        add_acls(&clusters.source.admin, acl).await;
+    }
+    let (service, plan) = clusters.serve().await;
+    link(&service, &plan).await;
+    let running = service.family("views").unwrap();
+    running.access.as_ref().unwrap().sync().await;
+    let on_target = list_acls(&running.link.target, Side::Target).await.unwrap().unwrap();
+    let is_allowed = |user: &str| on_target.iter().any(|acl| acl.allows && acl.principal == user);
+    assert!(is_allowed("User:shop") && !is_allowed("User:worker"), "{on_target:?}");
+    let alarms = running.alarms();
+    let alarm = alarms.iter().find(|alarm| alarm.cause.contains("127.0.0.0/8"));
+    assert!(alarm.is_some_and(|alarm| alarm.stops_migration()), "{alarms:#?}");
+    service.close().await;
+    clusters.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_discovered_setup_is_closed_to_other_users_of_the_machine() {
+    const NOBODY: u32 = 65_534;
+    let clusters = Clusters::start().await;
+    let folder = clusters.folder.path();
+    std::fs::set_permissions(folder, PermissionsExt::from_mode(0o755)).unwrap();
+    clusters.discover(&clusters.target.address).await.unwrap();
+    let config = std::fs::read_to_string(folder.join("plans/setup/service.yaml")).unwrap();
+    let with_port = |http: &str| Ok(config.replace("127.0.0.1:8088", http));
+    let mut service = Daemon::serve("service", &folder.join("daemon"), with_port).unwrap();
+    service.start().await.unwrap();
+    let address = service.http_address();
+    assert_eq!(get(&address, "/v1/status").await.unwrap().0, 200);
+    let data = folder.join("towpath-data").metadata().unwrap();
+    assert_eq!(data.mode() & 0o077, 0, "{:o}", data.mode());
+
+    if data.uid() == 0 {
+        let status_for_nobody = |path: &str| {
+            let script = format!(
+                "exec 3<>/dev/tcp/{}; printf 'GET {path} HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n' >&3; head -n 1 <&3",
+                address.replace(':', "/")
+            );
+            let output = Command::new("bash").args(["-c", &script]).current_dir("/").uid(NOBODY).output();
+            String::from_utf8(output.unwrap().stdout).unwrap().split(' ').nth(1).unwrap().to_owned()
+        };
+        let statuses = ["/v1/status", "/metrics", "/console", "/readyz"].map(status_for_nobody);
+        assert_eq!(statuses, ["403", "403", "403", "200"]);
+    } else {
+        report_skipped("needs root, to run a process as another user");
+    }
+    service.stop().await.unwrap();
     clusters.stop().await;
 }
