@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 use towpath_api::{OperationState, Outcome, Progress, StepSeen, exit};
 use towpath_env::{Env, Problem};
+use towpath_plans::discovery::printable;
 use towpath_plans::model::PlanSet;
 
 pub use self::polling::poll_migrations;
@@ -19,7 +20,7 @@ use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
 use crate::received::{ReceivedOperation, outcome_of};
 use crate::service::{self, Api};
-use crate::{rendered, sheets, show, waiting};
+use crate::{sheets, show, waiting};
 
 /// How long to wait for a service that went away before the outcome counts as unknown.
 const AWAY_MAX: Duration = Duration::from_secs(20);
@@ -349,7 +350,7 @@ impl OperationProgress {
         }
         let (_, bar) = self.bar.get_or_insert_with(|| {
             let bar = self.bars.add(ProgressBar::new(progress.total).with_style(style()));
-            bar.set_message(progress.what.clone());
+            bar.set_message(printable(&progress.what));
             (progress.what.clone(), bar)
         });
         bar.set_length(progress.total);
@@ -376,10 +377,9 @@ impl OperationProgress {
 
 fn step_line(step: &StepSeen) -> String {
     let time = show::clock(step.at_ms);
-    // Client ids and hosts are chosen by others.
-    let text = rendered::sanitized(&step.text);
+    let text = printable(&step.text);
     match &step.group {
-        Some(group) => format!("{time}  {group}: {text}"),
+        Some(group) => format!("{time}  {}: {text}", printable(group)),
         None => format!("{time}  {text}"),
     }
 }

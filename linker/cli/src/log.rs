@@ -1,4 +1,6 @@
-//! Limits repeated log lines. When a cluster is down, every part of the service logs it repeatedly, so an
+//! The format of the log. An event is one line, whatever the names in it contain.
+//!
+//! When a cluster is down, every part of the service logs it repeatedly, so an
 //! identical line is written once a minute, with the number of suppressed repetitions.
 
 use std::collections::HashMap;
@@ -8,8 +10,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_env::rate_limit::RateLimit;
+use towpath_plans::discovery::printable;
 use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::fmt::format::{Format, Writer};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Format, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
@@ -23,6 +27,18 @@ const LINES_MAX: usize = 4_096;
 pub struct OncePerMinute {
     format: Format,
     recent: RecentLines,
+}
+
+/// The usual format of an event's or a span's fields, with escapes for line breaks and other hidden characters.
+#[derive(Default)]
+pub struct EscapedFields(DefaultFields);
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        self.0.format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
+    }
 }
 
 /// Lines of the last while, by hash.

@@ -8,6 +8,7 @@
 mod broker;
 mod commands;
 mod demo;
+mod escape;
 mod evidence;
 mod failure;
 mod follow;
@@ -421,6 +422,7 @@ fn log_to_stderr(daemon: bool) {
     let colours = std::io::stderr().is_terminal() && output::colours_wanted();
     tracing_subscriber::fmt()
         .with_ansi(colours)
+        .fmt_fields(log::EscapedFields::default())
         .event_format(log::OncePerMinute::default())
         .with_env_filter(filter)
         .with_writer(std::io::stderr)

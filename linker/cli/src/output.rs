@@ -10,6 +10,7 @@ use serde_json::json;
 use towpath_api::exit;
 use towpath_env::Problem;
 
+use crate::escape::for_terminal;
 use crate::failure::Failure;
 use crate::show;
 
@@ -65,7 +66,7 @@ impl Output {
     pub fn result(&self, text: &str, document: &impl Serialize) -> Result<(), Failure> {
         match self.json {
             true => self.line(&self.document(document)?),
-            false => self.line(show::trimmed(text).trim_end()),
+            false => self.line(&for_terminal(show::trimmed(text).trim_end(), self.colours)),
         }
     }
 
@@ -105,7 +106,7 @@ impl Output {
 
 /// One line to stderr: progress, hints, errors. Lost when stderr is closed.
 pub fn note(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", for_terminal(text, false));
 }
 
 /// `NO_COLOR` is honoured when it says anything (no-color.org).

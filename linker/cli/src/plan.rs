@@ -17,6 +17,7 @@ use towpath_linker::load;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
+use towpath_plans::discovery::printable;
 use towpath_plans::model::{
     BrokerLoad, GroupPlan, PlanError, PlanFile, Setting, SettingSource, check_plans, decode, format_bytes,
     format_rounded,
@@ -26,7 +27,7 @@ use towpath_plans::{Plan, Side};
 use crate::failure::ExitResult;
 use crate::help;
 use crate::output::{Output, note};
-use crate::rendered::{self, Rendered, sanitized};
+use crate::rendered::{self, Rendered};
 
 /// What can be done with a plan's file.
 #[derive(Subcommand)]
@@ -137,11 +138,11 @@ async fn strimzi_resources(config: &ServiceConfig, plan: &Plan) -> Result<Vec<Va
         Ok(users) => {
             resources.extend(users.resources);
             if !users.unnameable.is_empty() {
-                note(&sanitized(&format!(
+                note(&format!(
                     "no KafkaUser can have the name of {}; fix: add them to STRIMZI_IGNORED_USERS_PATTERN, or the User Operator \
                      deletes their ACLs",
                     users.unnameable.join("; ")
-                )));
+                ));
             }
         }
         Err(error) => note(&format!("the KafkaUser resources are omitted: {}", error.one_line())),
@@ -212,7 +213,7 @@ fn sound(files: &[PathBuf], plans: &[PlanFile]) -> Rendered {
         .map(|plan| json!({ "file": plan.file, "family": plan.plan.family, "hash": plan.plan.hash() }))
         .collect();
     let document = json!({ "sound": true, "offline": true, "problems": [], "plans": families });
-    Rendered { text: sanitized(&text), document, exit_code: exit::DONE }
+    Rendered { text, document, exit_code: exit::DONE }
 }
 
 fn refused(error: &PlanError) -> Rendered {
@@ -227,8 +228,8 @@ fn refused(error: &PlanError) -> Rendered {
         lines.push(format!("  fix: {}", problem.fix));
     }
     let document = json!({ "sound": false, "problems": error.problems });
-    let text = sanitized(&lines.join("\n"));
-    let fixes = error.problems.iter().map(|problem| sanitized(&problem.fix)).collect();
+    let text = lines.join("\n");
+    let fixes = error.problems.iter().map(|problem| printable(&problem.fix)).collect();
     Rendered::bad(text.clone(), Problem { message: text, fixes }, document, exit::FAILED)
 }
 
@@ -259,8 +260,8 @@ fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>, features: Option<Targ
         "{}\n\n  plan hash  {}\n  topics     {}\n  groups     {}\n\nEach setting with its value, its origin, and the reason for the default:\n\n{}\n\n{target}{}\n\ntowpath link {}",
         summary(plan),
         plan.hash(),
-        or_none(&topics.join(", ")),
-        or_none(&order.join(", then ")),
+        or_none(&printable(&topics.join(", "))),
+        or_none(&printable(&order.join(", then "))),
         listing(&settings),
         estimated(plan, measured, &file.file),
         file.file,
@@ -278,7 +279,7 @@ fn shown(file: &PlanFile, measured: Option<&[BrokerLoad]>, features: Option<Targ
         "settings": settings,
         "estimate": measured.map(|brokers| json!({ "brokers": brokers, "whole": plan.estimate(brokers) })),
     });
-    Rendered { text: sanitized(&text), document, exit_code: exit::DONE }
+    Rendered { text, document, exit_code: exit::DONE }
 }
 
 /// What catching up will take.
@@ -347,7 +348,8 @@ fn listing(settings: &[Setting]) -> String {
             _ => sections.push((head, vec![(name, setting)])),
         }
     }
-    let section = |(head, rows): &(&str, Vec<(&str, &Setting)>)| format!("{head}\n{}", table(rows));
+    let section =
+        |(head, rows): &(&str, Vec<(&str, &Setting)>)| format!("{}\n{}", printable(head), table(rows));
     sections.iter().map(section).collect::<Vec<_>>().join("\n\n")
 }
 
@@ -363,7 +365,7 @@ fn table(rows: &[(&str, &Setting)]) -> String {
             SettingSource::Default => "default",
         };
         let value = if setting.value.is_empty() { "[]" } else { &setting.value };
-        table.add_row([*name, value, from, &setting.reason]);
+        table.add_row([*name, value, from, &setting.reason].map(printable));
     }
     for (column, width) in table.column_iter_mut().zip(WIDTHS) {
         column.set_constraint(ColumnConstraint::Absolute(Width::Fixed(width)));

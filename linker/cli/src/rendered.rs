@@ -3,7 +3,6 @@
 use serde_json::Value;
 use towpath_api::exit;
 use towpath_env::Problem;
-pub use towpath_wording::sanitized;
 
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
@@ -22,7 +21,6 @@ pub struct Rendered {
 impl Rendered {
     /// What was found, and in the last paragraph what to do next.
     pub fn new(found: &str, next: &str, document: Value, exit_code: u8) -> Rendered {
-        let (found, next) = (sanitized(found), sanitized(next));
         let text = format!("{found}\n\n{next}");
         match exit_code {
             exit::DONE => Rendered { text, document, exit_code },

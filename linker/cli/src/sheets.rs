@@ -10,11 +10,11 @@ use std::time::Duration;
 use towpath_api::outcome::{ExecutedMove, GroupOutcome};
 use towpath_api::{Outcome, Recovery};
 use towpath_env::Env;
+use towpath_plans::discovery::printable;
 use towpath_plans::transition::MoveKind;
 
 use crate::output::note;
 use crate::received::{ReceivedOperation, outcome_of};
-use crate::rendered::sanitized;
 use crate::service::{Api, of_family};
 
 /// Relative to the working directory.
@@ -97,7 +97,7 @@ pub async fn save_changed(api: &Api, family: &str, saved: &mut MigrationSheets) 
         saved.latest = recovery.recovery_sheets;
     }
     for line in saved.write_changed(&Path::new(FOLDER).join(file_name(family))) {
-        note(&sanitized(&line));
+        note(&printable(&line));
     }
 }
 

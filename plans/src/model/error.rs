@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::discovery::printable;
+
 /// One thing that is wrong, at one position of one file. Lines and columns count from 1; 0 means the whole
 /// file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,13 +25,13 @@ pub struct Problem {
 impl Problem {
     /// What is wrong, after its place: `FILE:LINE:COLUMN: MESSAGE`.
     pub fn placed(&self) -> String {
-        format!("{}:{}:{}: {}", self.file, self.line, self.column, self.message)
+        format!("{}:{}:{}: {}", self.file, self.line, self.column, printable(&self.message))
     }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; fix: {}", self.placed(), self.fix)
+        write!(f, "{}; fix: {}", self.placed(), printable(&self.fix))
     }
 }
 

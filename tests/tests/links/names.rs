@@ -1,5 +1,5 @@
 //! Any client can choose the name of a group. That name stays text in the scripts and sheets that an
-//! administrator runs.
+//! administrator runs, in the output of commands, and in logs.
 
 use std::process::Command;
 
@@ -11,6 +11,9 @@ use towpath_linker_base::state::{Entry, Linked, Recorded};
 use towpath_plans::Plan;
 use towpath_plans::transition::{GroupMove, GroupState};
 use towpath_tests::clients::built;
+use towpath_tests::daemon::Daemon;
+use towpath_tests::estate::{Estate, TOPIC, commit_offset, partition};
+use towpath_tests::mirroring::produce;
 use towpath_wording::handbook;
 
 fn plan(group: &str) -> String {
@@ -76,4 +79,68 @@ proptest! {
         prop_assert!(ordinary.contains("<zzz>"));
         prop_assert_eq!(arguments_of(&permissions_script(&name)), ordinary.replace("zzz", &name));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_name_forges_a_line_of_a_command_or_of_the_log() {
+    let planned = "a\nFORGED \u{1b}[2J\u{202e}b";
+    let Estate { source, target, service, folder } = Estate::start(&[]).await;
+    service.close().await;
+    produce(&source.client, &partition(), 3).await.unwrap();
+    for group in [planned, "unplanned\r\nFORGED \u{1b}[8m"] {
+        commit_offset(&source.client, group, TOPIC, 1).await;
+    }
+    let config = std::fs::read(folder.path().join("service.yaml")).unwrap();
+    let mut config: serde_json::Value = serde_json::from_slice(&config).unwrap();
+    let with_port = |http: &str| {
+        (config["http"], config["data"]) = (http.into(), json!(folder.path().join("data")));
+        Ok(config.to_string())
+    };
+    let mut service = Daemon::serve("service", folder.path(), with_port).unwrap();
+    service.start().await.unwrap();
+    let plan = plan(planned).replace("source: old\ntarget: new", "source: legacy\ntarget: cluster");
+    std::fs::write(folder.path().join("plan.yaml"), plan).unwrap();
+
+    let mut outputs = Vec::new();
+    for arguments in [
+        &format!("discover --all --sample 1ms --bootstrap {}", source.address),
+        "plan check plan.yaml",
+        "plan show plan.yaml",
+        "doctor --config service.yaml plan.yaml",
+        "migrate plan.yaml --dry-run",
+        "link plan.yaml",
+        "status views --partitions",
+        "complete views --dry-run",
+        "plan permissions plan.yaml --config service.yaml --deny",
+        "cutover views --dry-run",
+        "cutover views --accept memberless",
+        "status",
+        "fence list views",
+        "recovery views",
+        "freshness views",
+        "scorecard views",
+        "complete views --dry-run",
+        "rollback views --accept memberless",
+        "operations --all",
+        "evidence list views",
+    ] {
+        let mut command = Command::new(built("towpath").unwrap());
+        command.args(arguments.split(' ')).current_dir(folder.path());
+        command.env("TOWPATH_SERVICE", format!("http://{}", service.http_address()));
+        let output = tokio::task::block_in_place(|| command.output().unwrap());
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_ne!(output.status.code(), Some(2), "{arguments}: {text}");
+        outputs.push((arguments.to_owned(), text));
+    }
+    service.stop().await.unwrap();
+    outputs.push(("the log".to_owned(), std::fs::read_to_string(service.log_path()).unwrap()));
+    let showing = outputs.iter().filter(|(_, text)| text.contains("FORGED")).count();
+    assert!(showing >= 10, "{outputs:#?}");
+    outputs.retain(|(_, text)| {
+        text.contains(['\r', '\u{1b}', '\u{202e}'])
+            || text.lines().any(|line| line.trim().starts_with("FORGED"))
+    });
+    assert!(outputs.is_empty(), "{outputs:#?}");
+    target.stop().await;
+    source.stop().await;
 }

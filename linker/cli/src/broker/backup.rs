@@ -15,7 +15,6 @@ use towpath_plans::model::{format_count, format_rounded, format_size, parse_dura
 use super::stores::{self, parse_url};
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
-use crate::rendered::sanitized;
 
 /// Arguments of `towpath broker backup`.
 #[derive(Args)]
@@ -56,7 +55,7 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     if arguments.forget {
         let opened = stores::open_if_present(&arguments.to, stores::open_backups).await;
         let is_confirmed = forget(&store, &arguments.to, opened.as_ref()).await.map_err(stores::failed)?;
-        let mut text = sanitized(&format!("recorded that {} has no backups any more", arguments.to));
+        let mut text = format!("recorded that {} has no backups any more", arguments.to);
         if !is_confirmed {
             text += "\nnot confirmed: it cannot be listed, so `erasure check` now relies on your deletion";
         }

@@ -14,7 +14,6 @@ use super::destinations::Destinations;
 use super::stores::{self, parse_url};
 use crate::failure::ExitResult;
 use crate::output::{Output, note};
-use crate::rendered::sanitized;
 
 const NAMED_MAX: usize = 10;
 
@@ -55,7 +54,7 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let original = stores::open_if_present(&backup.store, stores::open_broker_store).await;
     let store = stores::open_broker_store(&arguments.store).await?;
     let (progress, observed) = watch::channel(Progress::default());
-    let waiting = sanitized(&format!("restoring {}", backup.name));
+    let waiting = format!("restoring {}", backup.name);
     let restoring = restore(&from, backup, &store, original.as_ref(), progress);
     let mut restored = stores::with_progress(restoring, observed, &waiting).await.map_err(stores::failed)?;
     if !restored.damaged.is_empty() {
@@ -65,7 +64,7 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
             repair_restored(&store, &destinations, &mut restored).await.map_err(stores::failed)
         };
         if let Err(failure) = repaired.await {
-            note(&sanitized(&format!("the repair has failed: {}", failure.problem.message)));
+            note(&format!("the repair has failed: {}", failure.problem.message));
         }
     }
     output.result(&text_of(&restored, &store.url, &from.url), &restored)?;
@@ -123,7 +122,7 @@ fn text_of(restored: &Restored, store: &str, from: &str) -> String {
             .into(),
     );
     paragraphs.push(format!("next: start the brokers with empty data folders and --store {store}"));
-    paragraphs.iter().map(|text| sanitized(text)).collect::<Vec<_>>().join("\n\n")
+    paragraphs.join("\n\n")
 }
 
 fn expiry_problems(Expiring { topics, deleted_topics }: &Expiring, store: &str) -> Vec<Problem> {

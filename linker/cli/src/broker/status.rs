@@ -10,9 +10,9 @@ use towpath_plans::model::{format_rounded, format_size};
 use towpath_wire::private::{BrokerState, BrokersStatus};
 
 use super::connection::Connection;
+use crate::escape::escaped;
 use crate::failure::ExitResult;
 use crate::output::Output;
-use crate::rendered::sanitized;
 use crate::show::{self, NOTHING, Tone};
 
 /// How many transfers the text shows; `--json` has all that the broker reports.
@@ -32,7 +32,7 @@ pub struct Arguments {
 pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
     let client = arguments.connection.open().await?;
     let status = brokers::describe(&client, Side::Target).await?;
-    output.result(&text_of(&status, output.has_colours()), &status)?;
+    output.result(&text_of(&escaped(&status), output.has_colours()), &status)?;
     Ok(if brokers::findings(&status).is_empty() { exit::DONE } else { exit::DIFFERENCES })
 }
 
@@ -40,25 +40,25 @@ fn text_of(status: &BrokersStatus, colours: bool) -> String {
     let controller = status.controller.filter(|_| status.is_cluster);
     let controller = controller.map(|id| format!(", controller {id}")).unwrap_or_default();
     let verdict = format!("{} (cluster {}{controller})", brokers::summary(status), status.cluster_id);
-    let mut paragraphs = vec![sanitized(&verdict), broker_table(status, colours)];
+    let mut paragraphs = vec![verdict, broker_table(status, colours)];
     paragraphs.extend(wal_table(status, colours));
     paragraphs.extend(batching_choice(status).map(str::to_owned));
     paragraphs.extend(brokers::zone_traffic(status));
     if let Some(store) = &status.store {
         paragraphs.push(dead_bytes_text(store.dead_bytes, store.dead_bytes_age_ms));
-        paragraphs.push(sanitized(&brokers::last_backup(store)));
+        paragraphs.push(brokers::last_backup(store));
         paragraphs.extend(brokers::expiry_pause(store));
         if store.has_previous_format {
             paragraphs.push("the store keeps its previous format until every broker is upgraded".to_owned());
         }
     }
     if !status.pins.is_empty() {
-        paragraphs.push(sanitized(&format!("pinned: {}", brokers::listed(&status.pins))));
+        paragraphs.push(format!("pinned: {}", brokers::listed(&status.pins)));
     }
     if !status.transfers.is_empty() {
         paragraphs.push(transfer_table(status, colours));
     }
-    paragraphs.extend(brokers::findings(status).iter().map(|finding| sanitized(&format!("{finding:#}"))));
+    paragraphs.extend(brokers::findings(status).iter().map(|finding| format!("{finding:#}")));
     paragraphs.join("\n\n")
 }
 
@@ -73,7 +73,7 @@ pub(super) fn dead_bytes_text(bytes: u64, age_ms: Option<u64>) -> String {
 fn broker_table(status: &BrokersStatus, colours: bool) -> String {
     let mut table =
         show::table(&["broker", "state", "address", "zone", "partitions", "in", "out", "load"], colours);
-    let maybe = |text: Option<String>| Cell::new(sanitized(text.as_deref().unwrap_or(NOTHING)));
+    let maybe = |text: Option<String>| Cell::new(text.as_deref().unwrap_or(NOTHING));
     let rate = |bytes: Option<u64>| maybe(bytes.map(|bytes| format!("{}/s", format_size(bytes))));
     for broker in &status.brokers {
         let tone = match broker.state {
@@ -99,9 +99,7 @@ fn broker_table(status: &BrokersStatus, colours: bool) -> String {
 fn wal_table(status: &BrokersStatus, colours: bool) -> Option<String> {
     let mut table = show::table(&["broker", "WAL in", "put", "batching", "per month", "budget"], colours);
     for (id, wal) in status.brokers.iter().filter_map(|broker| Some((broker.id, broker.wal.as_ref()?))) {
-        table.add_row(
-            [id.to_string()].into_iter().chain(brokers::wal_columns(wal).map(|text| sanitized(&text))),
-        );
+        table.add_row([id.to_string()].into_iter().chain(brokers::wal_columns(wal)));
     }
     show::numbers(&mut table, &[2, 3, 4]);
     (!table.is_empty()).then(|| table.to_string())
@@ -127,7 +125,7 @@ fn transfer_table(status: &BrokersStatus, colours: bool) -> String {
             transfer.from.to_string(),
             transfer.to.to_string(),
             show::count(transfer.partitions),
-            sanitized(&transfer.reason),
+            transfer.reason.clone(),
         ]);
     }
     show::numbers(&mut table, &[1, 2, 3]);

@@ -9,7 +9,6 @@ use towpath_linker_base::cluster::brokers;
 use super::connection::Connection;
 use crate::failure::ExitResult;
 use crate::output::Output;
-use crate::rendered::sanitized;
 
 /// Arguments of `towpath broker unpin`.
 #[derive(Args)]
@@ -33,6 +32,6 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         [] => format!("nothing to do: no selected partition of {} is pinned", arguments.topic),
         unpinned => format!("unpinned: {}", brokers::listed(unpinned)),
     };
-    output.result(&sanitized(&text), &json!({ "unpinned": unpinned }))?;
+    output.result(&text, &json!({ "unpinned": unpinned }))?;
     Ok(exit::DONE)
 }

@@ -5,10 +5,10 @@ use serde_json::Value;
 use towpath_api::{CostBody, DrillBody, DrillKind, RequestOptions, exit};
 use towpath_plans::readiness::{Readiness, Scorecard};
 
+use crate::escape::escaped;
 use crate::failure::{ExitResult, Failure};
 use crate::follow::{self, Left};
 use crate::output::{Output, note};
-use crate::rendered::sanitized;
 use crate::service::{Api, of_family};
 use crate::show;
 
@@ -47,12 +47,12 @@ pub async fn run(
             Err(failure) => failure,
         };
         let (cause, fix) = (&failure.problem.message, failure.problem.fixes.join("; "));
-        let text = sanitized(&format!("{command} ended without a result: {cause}\n  fix: {fix}"));
+        let text = format!("{command} ended without a result: {cause}\n  fix: {fix}");
         note(&text);
         unfinished.push(text);
     }
     let scorecard: Scorecard = api.get(&of_family(family, "scorecard"), &[]).await?;
-    output.result(&text(&scorecard, &unfinished, output.has_colours()), &scorecard)?;
+    output.result(&text(&escaped(&scorecard), &unfinished, output.has_colours()), &scorecard)?;
     Ok(match scorecard.result {
         _ if request.dry_run && unfinished.is_empty() => exit::DONE,
         Readiness::Fail => exit::GATE_FAILED,
@@ -76,7 +76,7 @@ fn text(scorecard: &Scorecard, unfinished: &[String], colours: bool) -> String {
         for check in domain.checks.iter().filter(|check| check.counts && check.result != Readiness::Pass) {
             if !fixes.contains(&&check.fix) {
                 fixes.push(&check.fix);
-                left.push(sanitized(&format!("{}: {}\n  fix: {}", check.title(), check.reason, check.fix)));
+                left.push(format!("{}: {}\n  fix: {}", check.title(), check.reason, check.fix));
             }
         }
     }

@@ -7,6 +7,7 @@ use towpath_plans::gates::{Acceptance, GatedCommand};
 
 use super::accept::AcceptParser;
 use super::completion;
+use crate::escape::escaped;
 use crate::failure::ExitResult;
 use crate::output::Output;
 use crate::service::{Asked, Talk, of_family};
@@ -62,7 +63,7 @@ pub struct MoveArguments {
 pub async fn list(arguments: ListArguments, output: Output) -> ExitResult {
     let seen: ConnectorsSeen =
         arguments.talk.api()?.get(&of_family(&arguments.family, "connectors"), &[]).await?;
-    output.result(&show::connectors::list(&seen, output.has_colours()), &seen)?;
+    output.result(&show::connectors::list(&escaped(&seen), output.has_colours()), &seen)?;
     Ok(exit::DONE)
 }
 

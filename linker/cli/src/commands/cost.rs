@@ -10,6 +10,7 @@ use towpath_plans::cost::{CostError, DEFAULT_PRICES, Inputs, Prices, estimate};
 use towpath_plans::model::decode;
 
 use super::{completion, discover};
+use crate::escape::escaped;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::service::{Asked, Talk, of_family};
@@ -65,7 +66,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     }
     set.iter().try_for_each(|assignment| inputs.set(assignment)).map_err(invalid)?;
     let estimate = estimate(&inputs, &prices, Env::real().now_ms());
-    output.result(&show::cost::text(&estimate, output.has_colours()), &estimate)?;
+    output.result(&show::cost::text(&escaped(&estimate), output.has_colours()), &estimate)?;
     Ok(exit::DONE)
 }
 

@@ -12,6 +12,7 @@ use towpath_linker::doctor::{
     examine, examine_for_tables, examine_name_switches, examine_tables, examine_workers, rehearse_links,
 };
 use towpath_linker_base::config::ServiceConfig;
+use towpath_plans::discovery::printable;
 use towpath_plans::model::{PlanFile, check_plans};
 use towpath_plans::table::TableFile;
 
@@ -19,7 +20,7 @@ use super::link::text_of;
 use super::table::is_table_file;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
-use crate::rendered::{Rendered, sanitized};
+use crate::rendered::Rendered;
 use crate::service::Talk;
 use crate::setup::{config_beside, path_argument, serve_command};
 use crate::show::{self, Tone};
@@ -137,8 +138,8 @@ fn render(checks: &[Check], next: &str, colours: bool) -> Rendered {
             CheckResult::Fail => show::cell("fail", Tone::Bad),
             CheckResult::Unknown => show::cell("unknown", Tone::Odd),
         };
-        table.add_row([sanitized(subject).into(), check.into(), result, sanitized(message).into()]);
-        fixes.extend(fix.iter().map(|fix| sanitized(&format!("fix ({subject}, {check}): {fix}"))));
+        table.add_row([printable(subject).into(), check.into(), result, printable(message).into()]);
+        fixes.extend(fix.iter().map(|fix| printable(&format!("fix ({subject}, {check}): {fix}"))));
     }
     let parts = [
         verdict.clone(),

@@ -18,7 +18,6 @@ use crate::failure::{ExitResult, Failure};
 use crate::follow::{self, Left};
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;
-use crate::rendered::sanitized;
 use crate::service::{Api, of_family};
 use crate::show;
 
@@ -109,7 +108,7 @@ const ERRORS_MAX: usize = 3;
 pub(super) fn first_errors(mut errors: Vec<(&str, Failure)>) -> Vec<String> {
     errors.sort_by_key(|(_, failure)| failure.exit_code == exit::RUNNING);
     let shown = errors.iter().take(ERRORS_MAX);
-    let mut texts = Vec::from_iter(shown.map(|(family, failure)| sanitized(&format!("{family}: {failure}"))));
+    let mut texts = Vec::from_iter(shown.map(|(family, failure)| format!("{family}: {failure}")));
     if errors.len() > ERRORS_MAX {
         texts.push(format!("and {} more; --json lists all errors", errors.len() - ERRORS_MAX));
     }

@@ -5,6 +5,7 @@ use clap_complete::engine::ArgValueCandidates;
 use towpath_api::{CommandBody, Fences, exit};
 
 use super::completion;
+use crate::escape::escaped;
 use crate::failure::ExitResult;
 use crate::output::Output;
 use crate::service::{Asked, Talk, of_family};
@@ -51,7 +52,7 @@ pub struct ReleaseArguments {
 /// Shows the fences.
 pub async fn list(arguments: ListArguments, output: Output) -> ExitResult {
     let fences: Fences = arguments.talk.api()?.get(&of_family(&arguments.family, "fences"), &[]).await?;
-    output.result(&show::fences::table_of(&fences), &fences)?;
+    output.result(&show::fences::table_of(&escaped(&fences)), &fences)?;
     Ok(exit::DONE)
 }
 

@@ -3,6 +3,7 @@
 use clap::Args;
 use towpath_api::{OperationState, Operations, exit};
 
+use crate::escape::escaped;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::received::{ReceivedOperation, ReceivedOutcome};
@@ -27,7 +28,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         true => api.get::<Operations<ReceivedOutcome>>(&["v1", "operations"], &[]).await?.operations,
         false => running(&api).await?,
     };
-    let text = show::operations::table_of(&operations, arguments.all, output.has_colours());
+    let text = show::operations::table_of(&escaped(&operations), arguments.all, output.has_colours());
     output.result(&text, &Operations { operations })?;
     Ok(exit::DONE)
 }

@@ -9,6 +9,7 @@ use towpath_api::{AttestBody, FamilyFreshness, exit};
 use towpath_plans::readiness::{Domain, Readiness, Scorecard};
 
 use super::completion;
+use crate::escape::escaped;
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
 use crate::service::{Api, Asked, Talk, of_family};
@@ -82,10 +83,11 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     }
     let (text, result) = match scorecard.domains.iter().find(|domain| Some(domain.domain) == arguments.domain)
     {
-        Some(domain) => {
-            (show::scorecard::domain(&scorecard.family, domain, output.has_colours()), domain.result)
-        }
-        None => (show::scorecard::overview(&scorecard, output.has_colours()), scorecard.result),
+        Some(domain) => (
+            show::scorecard::domain(&scorecard.family, &escaped(domain), output.has_colours()),
+            domain.result,
+        ),
+        None => (show::scorecard::overview(&escaped(&scorecard), output.has_colours()), scorecard.result),
     };
     output.result(&text, &scorecard)?;
     Ok(match result {
@@ -108,7 +110,7 @@ async fn write_page(api: &Api, scorecard: &Scorecard, file: &Path) -> Result<(),
 pub async fn freshness(arguments: FreshnessArguments, output: Output) -> ExitResult {
     let seen: FamilyFreshness =
         arguments.talk.api()?.get(&of_family(&arguments.family, "freshness"), &[]).await?;
-    output.result(&show::freshness::text(&seen, output.has_colours()), &seen)?;
+    output.result(&show::freshness::text(&escaped(&seen), output.has_colours()), &seen)?;
     Ok(if arguments.check { show::freshness::exit_code(&seen) } else { exit::DONE })
 }
 

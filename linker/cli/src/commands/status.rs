@@ -10,6 +10,7 @@ use towpath_api::{FamilyStatus, ServiceStatus, exit};
 use towpath_env::Env;
 
 use super::completion;
+use crate::escape::{escaped, for_terminal};
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
 use crate::service::{Api, Talk, of_family};
@@ -88,11 +89,11 @@ fn text(seen: &Seen, arguments: &Arguments, output: &Output) -> String {
     let view =
         View { partitions: arguments.partitions, colours: output.has_colours(), live: arguments.watch };
     match seen {
-        Seen::Family(family) => show::status::family(family, view),
+        Seen::Family(family) => show::status::family(&escaped(&**family), view),
         Seen::Service(service) if arguments.all || !arguments.families.is_empty() => {
-            show::status::families(service, view)
+            show::status::families(&escaped(&**service), view)
         }
-        Seen::Service(service) => show::status::service(service, view),
+        Seen::Service(service) => show::status::service(&escaped(&**service), view),
     }
 }
 
@@ -108,7 +109,7 @@ async fn watch(api: &Api, arguments: &Arguments, output: &Output) -> ExitResult 
                 seen_once = true;
                 let text = text(&seen, arguments, output);
                 match &screen {
-                    Some(screen) => screen.set_message(text),
+                    Some(screen) => screen.set_message(for_terminal(&text, output.has_colours())),
                     None => output.result(&format!("{text}\n"), &seen)?,
                 }
             }

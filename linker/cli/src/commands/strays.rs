@@ -7,6 +7,7 @@ use towpath_plans::gates::{Acceptance, GatedCommand};
 
 use super::accept::AcceptParser;
 use super::completion;
+use crate::escape::escaped;
 use crate::failure::ExitResult;
 use crate::output::Output;
 use crate::service::{Asked, Talk, of_family};
@@ -53,7 +54,7 @@ pub struct CopyArguments {
 /// Shows them.
 pub async fn list(arguments: ListArguments, output: Output) -> ExitResult {
     let seen: StraysSeen = arguments.talk.api()?.get(&of_family(&arguments.family, "strays"), &[]).await?;
-    output.result(&show::strays::table_of(&seen), &seen)?;
+    output.result(&show::strays::table_of(&escaped(&seen)), &seen)?;
     Ok(exit::DONE)
 }
 

@@ -18,9 +18,9 @@ use towpath_plans::table::TableFile;
 use super::accept::AcceptParser;
 use super::link::text_of;
 use super::{completion, key_list};
+use crate::escape::escaped;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
-use crate::rendered::sanitized;
 use crate::service::{Api, Asked, Talk};
 use crate::setup::path_argument;
 use crate::{follow, help, show, talk};
@@ -202,7 +202,7 @@ async fn draft(arguments: DraftArguments, output: Output) -> ExitResult {
         draft.yaml.trim_end()
     );
     output.result(
-        &sanitized(&text),
+        &text,
         &json!({ "file": file.display().to_string(), "yaml": draft.yaml, "sampled": draft.sampled }),
     )?;
     Ok(exit::DONE)
@@ -228,7 +228,7 @@ async fn apply(arguments: ApplyArguments, output: Output) -> ExitResult {
                 Ok(applied) => applied,
                 Err(failure) if arguments.files.len() == 1 => return Err(failure),
                 Err(failure) => (
-                    sanitized(&format!("{}: {failure}", file.table)),
+                    format!("{}: {failure}", file.table),
                     json!({ "error": failure.document() }),
                     failure.exit_code,
                 ),
@@ -277,7 +277,7 @@ async fn status(arguments: StatusArguments, output: Output) -> ExitResult {
         Some(table) => TableList { tables: vec![api.get(&["v1", "tables", table, "status"], &[]).await?] },
         None => api.get(&["v1", "tables"], &[]).await?,
     };
-    output.result(&show::tables::status(&list.tables, output.has_colours()), &list)?;
+    output.result(&show::tables::status(&escaped(&list.tables), output.has_colours()), &list)?;
     Ok(exit::DONE)
 }
 

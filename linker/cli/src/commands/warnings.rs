@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use towpath_linker_base::text::named;
-
-use crate::rendered::sanitized;
+use towpath_plans::discovery::printable;
 
 const SHOWN_MAX: usize = 5;
 
@@ -16,7 +15,7 @@ pub(super) struct Warnings<'a>(BTreeMap<String, Vec<&'a str>>);
 impl<'a> Warnings<'a> {
     pub fn add(&mut self, family: &'a str, warnings: &[String]) {
         for warning in warnings {
-            self.0.entry(sanitized(warning)).or_default().push(family);
+            self.0.entry(printable(warning)).or_default().push(family);
         }
     }
 

@@ -11,13 +11,14 @@ use tempfile::NamedTempFile;
 use towpath_api::{CommandBody, Names, exit};
 use towpath_dashboards::quantity::At;
 use towpath_env::Problem;
+use towpath_plans::discovery::printable;
 use towpath_plans::evidence::{Broken, Entry, Verified};
 
 use super::{sentence, verify};
 use crate::commands::completion;
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
-use crate::rendered::{Rendered, sanitized};
+use crate::rendered::Rendered;
 use crate::service::{Api, Talk, asked, of_family};
 use crate::{follow, show};
 
@@ -90,7 +91,7 @@ pub async fn export_to(api: &Api, names: &Names, family: &str, file: &Path) -> R
     if names.families.iter().any(|one| one.family == family && one.linked)
         && let Some(failure) = compare(api, family).await.unwrap_or_else(Some)
     {
-        note(&sanitized(&format!("warning: the diff of {family} did not pass: {}", failure.problem.message)));
+        note(&format!("warning: the diff of {family} did not pass: {}", failure.problem.message));
     }
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut draft = NamedTempFile::new_in(folder).map_err(unwritable(file))?;
@@ -145,7 +146,7 @@ fn exported(file: &str, verified: &Verified) -> Rendered {
         "head": header.head,
         "signer": header.key,
     });
-    Rendered { text: sanitized(&text), document, exit_code: exit::DONE }
+    Rendered { text, document, exit_code: exit::DONE }
 }
 
 /// Keeps only the entries that it shows.
@@ -167,7 +168,7 @@ fn listed(entries: &[Entry], verified: &Verified) -> Rendered {
     let mut table = show::table(&["entry", "at (UTC)", "who", "what"], false);
     for entry in entries {
         let at = entry.at_ms().map_or_else(|| entry.at.clone(), |at| At(at).to_string());
-        table.add_row([entry.sequence.to_string(), at, who(entry), sanitized(&sentence::of(&entry.body))]);
+        table.add_row([entry.sequence.to_string(), at, who(entry), printable(&sentence::of(&entry.body))]);
     }
     show::numbers(&mut table, &[0]);
     show::at_most(&mut table, 2, 20);
@@ -189,7 +190,7 @@ fn listed(entries: &[Entry], verified: &Verified) -> Rendered {
 
 fn who(entry: &Entry) -> String {
     match &entry.actor {
-        Some(actor) => sanitized(&sentence::actor(actor)),
+        Some(actor) => printable(&sentence::actor(actor)),
         None => show::NOTHING.into(),
     }
 }

@@ -32,7 +32,7 @@ use towpath_wire::private::FORWARDED_ID_INFIX;
 
 pub use self::tables::is_table;
 use super::{read, refused};
-use crate::rendered::{Rendered, sanitized};
+use crate::rendered::Rendered;
 use crate::service::Talk;
 use crate::setup::config_beside;
 
@@ -352,7 +352,7 @@ fn script(plan: &Plan, clusters: &[Cluster; 2], arguments: &Arguments) -> Render
         "grants": grants.iter().filter(|grant| !grant.has_placeholder()).map(Grant::document).collect::<Vec<_>>(),
         "link_principals": [clusters[1].service],
     });
-    Rendered { text: sanitized(&lines.join("\n")), document, exit_code: exit::DONE }
+    Rendered { text: lines.join("\n"), document, exit_code: exit::DONE }
 }
 
 fn grants<'a>(plan: &Plan, clusters: &'a [Cluster; 2], arguments: &Arguments) -> Vec<Grant<'a>> {

@@ -3,7 +3,6 @@
 use towpath_plans::alarms::Alarm;
 
 use super::date;
-use crate::rendered::sanitized;
 
 /// `owner` is the family or the table, in a list that has several.
 pub fn alarm(owner: Option<&str>, alarm: &Alarm) -> String {
@@ -13,7 +12,7 @@ pub fn alarm(owner: Option<&str>, alarm: &Alarm) -> String {
         first_line(owner, &alarm.headline()),
         alarm.severity.name(),
         alarm.kind.spec().name,
-        sanitized(&alarm.fix.text)
+        alarm.fix.text
     )
 }
 
@@ -27,5 +26,5 @@ pub fn sentences(owner: Option<&str>, sentences: &[String], details: &[Alarm]) -
 
 fn first_line(owner: Option<&str>, text: &str) -> String {
     let owner = owner.map(|owner| format!("{owner}: ")).unwrap_or_default();
-    sanitized(&format!("! {owner}{text}"))
+    format!("! {owner}{text}")
 }

@@ -3,12 +3,12 @@
 use towpath_api::outcome::MoveResult;
 use towpath_api::{ConnectorsOutcome, ConnectorsSeen, exit};
 use towpath_plans::Side;
+use towpath_plans::gates::shell_option;
 use towpath_plans::model::{format_count, format_rounded};
 use towpath_plans::transition::ConnectorPhase;
 
 use super::{NOTHING, count, numbers, outcome, table, trimmed};
 use crate::received::ReceivedOperation;
-use crate::rendered::sanitized;
 
 /// The text of `connectors list`.
 pub fn list(seen: &ConnectorsSeen, colours: bool) -> String {
@@ -20,11 +20,10 @@ pub fn list(seen: &ConnectorsSeen, colours: bool) -> String {
     for one in connectors {
         let moving = if one.phase == ConnectorPhase::AtRest { "" } else { " (moving)" };
         let cells = [&one.connector, &format!("{}{moving}", one.side), &one.on_source, &one.on_target];
-        rows.add_row(cells.map(|cell| sanitized(cell)));
+        rows.add_row(cells);
     }
     let moved = connectors.iter().filter(|one| one.side == Side::Target).count();
-    let problems =
-        connectors.iter().filter_map(|one| Some(format!("\n! {}", sanitized(one.problem.as_ref()?))));
+    let problems = connectors.iter().filter_map(|one| Some(format!("\n! {}", one.problem.as_ref()?)));
     let next = if moved < connectors.len() {
         format!("connectors cutover {family} --dry-run")
     } else {
@@ -44,7 +43,7 @@ pub fn moves(view: &ReceivedOperation, moved: &ConnectorsOutcome, colours: bool)
     };
     let verdict = match &view.problem {
         Some(problem) if view.exit_code == Some(exit::FAILED) && with(MoveResult::Moved) > 0 => {
-            format!("{} of {}: {done}, then failed\n{}", view.verb, view.family, sanitized(problem))
+            format!("{} of {}: {done}, then failed\n{problem}", view.verb, view.family)
         }
         _ => outcome::verdict(view, &done),
     };
@@ -52,7 +51,7 @@ pub fn moves(view: &ReceivedOperation, moved: &ConnectorsOutcome, colours: bool)
     for one in &moved.connectors {
         let pause = one.pause_ms.map_or_else(|| NOTHING.to_owned(), format_rounded);
         rows.add_row([
-            sanitized(&one.connector),
+            one.connector.clone(),
             one.result.to_string(),
             one.side.to_string(),
             count(one.partitions),
@@ -70,7 +69,7 @@ pub fn next(view: &ReceivedOperation, moved: &ConnectorsOutcome) -> String {
         _ if !moved.dry_run || view.exit_code != Some(exit::DONE) => {
             format!("towpath connectors list {}", view.family)
         }
-        [one] => format!("{command} --connector {}", sanitized(&one.connector)),
+        [one] => format!("{command} {}", shell_option("--connector", &one.connector)),
         _ => command,
     }
 }

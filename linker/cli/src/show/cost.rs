@@ -4,10 +4,9 @@ use towpath_plans::cost::{CostEstimate, CostLine, InputOrigin, format_amount};
 
 use super::scorecard::paragraphs;
 use super::{numbers, table};
-use crate::rendered::sanitized;
 
 pub fn text(estimate: &CostEstimate, colours: bool) -> String {
-    let currency = sanitized(&estimate.currency);
+    let currency = &estimate.currency;
     let mut items = table(&[&format!("{currency} a month"), "today", "tuned Kafka", "target"], colours);
     for (origin, name) in [(InputOrigin::Measured, "measured"), (InputOrigin::Assumed, "assumed")] {
         if estimate.lines_of(origin).next().is_some() {
@@ -23,7 +22,7 @@ pub fn text(estimate: &CostEstimate, colours: bool) -> String {
     let mut inputs = table(&["input (--set)", "origin", "value", "note"], colours);
     for input in &estimate.inputs {
         let origin = if input.origin == InputOrigin::Measured { "measured" } else { "assumed" };
-        inputs.add_row([input.name.as_str(), origin, &input.value, &input.note].map(sanitized));
+        inputs.add_row([input.name.as_str(), origin, &input.value, &input.note]);
     }
     let notes = estimate
         .warnings
@@ -31,12 +30,7 @@ pub fn text(estimate: &CostEstimate, colours: bool) -> String {
         .map(|warning| format!("! {warning}"))
         .chain([format!("prices: {}", estimate.prices)]);
     let notes = notes.collect::<Vec<_>>().join("\n");
-    paragraphs([
-        sanitized(&estimate.conclusions.join("\n")),
-        items.to_string(),
-        inputs.to_string(),
-        sanitized(&notes),
-    ])
+    paragraphs([estimate.conclusions.join("\n"), items.to_string(), inputs.to_string(), notes])
 }
 
 fn row(name: String, line: &CostLine) -> [String; 4] {

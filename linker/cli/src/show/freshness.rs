@@ -7,7 +7,6 @@ use towpath_plans::readiness::{GroupFreshness, Percentiles};
 
 use super::scorecard::paragraphs;
 use super::{NOTHING, Tone, cell, count, numbers, table};
-use crate::rendered::sanitized;
 
 fn is_undecided(group: &GroupFreshness) -> bool {
     group.budget_ms == 0
@@ -67,8 +66,7 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
     for group in groups {
         let [p50, p95, p99] = cells(group.total);
         let p99 = if group.is_late() { cell(p99, Tone::Bad) } else { Cell::new(p99) };
-        let first =
-            [sanitized(&group.group), group.side.to_string(), "total".into(), p50, p95].map(Cell::new);
+        let first = [group.group.clone(), group.side.to_string(), "total".into(), p50, p95].map(Cell::new);
         let budget = if is_undecided(group) { "undecided".to_owned() } else { count(group.budget_ms) };
         let last = [budget, count(group.records), format_rounded(group.covered_ms)];
         rows.add_row(first.into_iter().chain([p99]).chain(last.map(Cell::new)));
@@ -97,10 +95,10 @@ pub fn text(seen: &FamilyFreshness, colours: bool) -> String {
         rows.push_str("\n≥ is a lower bound, because records have not arrived or could not be observed");
     }
     for group in groups.iter().filter(|group| group.is_sample()) {
-        let (name, samples) = (sanitized(&group.group), format_count(group.samples, "sample"));
+        let (name, samples) = (&group.group, format_count(group.samples, "sample"));
         rows.push_str(&format!("\nthe records of {name} on the {} are estimated from {samples}", group.side));
     }
-    paragraphs([verdict, rows, sanitized(&problems.join("\n")), format!("towpath scorecard {family}")])
+    paragraphs([verdict, rows, problems.join("\n"), format!("towpath scorecard {family}")])
 }
 
 #[cfg(test)]

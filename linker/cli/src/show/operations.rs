@@ -10,7 +10,6 @@ use towpath_plans::transition::GroupMove;
 
 use super::{NOTHING, at_most, counted, date, outcome, table, trimmed};
 use crate::received::ReceivedOperation;
-use crate::rendered::sanitized;
 
 /// Every operation in a line, and how to follow one. `all`: those that have ended are among them.
 pub fn table_of(operations: &[ReceivedOperation], all: bool, colours: bool) -> String {
@@ -41,8 +40,8 @@ pub fn table_of(operations: &[ReceivedOperation], all: bool, colours: bool) -> S
         // Without tokens, the service marks each name as unauthenticated.
         let name = view.request.actor.name.as_str();
         let claimed = name.strip_prefix("unauthenticated (").and_then(|rest| rest.strip_suffix(')'));
-        let by = sanitized(claimed.unwrap_or(name));
-        lines.add_row([&view.id, &view.family, &date(view.started_ms), &by, &sanitized(&now)]);
+        let by = claimed.unwrap_or(name).to_owned();
+        lines.add_row([&view.id, &view.family, &date(view.started_ms), &by, &now]);
     }
     at_most(&mut lines, 1, 25);
     at_most(&mut lines, 3, 20);
@@ -76,7 +75,7 @@ pub fn under_way(status: &ServiceStatus, colours: bool) -> Option<String> {
             .find(|it| row.verb == OperationKind::Migrate && it.family == row.family)
             .and_then(|it| it.next.as_ref());
         let doing = next.map_or(&row.doing, |next| &next.action);
-        lines.add_row([&row.operation, &row.family, &date(row.started_ms), &sanitized(doing)]);
+        lines.add_row([&row.operation, &row.family, &date(row.started_ms), &doing.to_owned()]);
     }
     at_most(&mut lines, 1, 30);
     Some(lines.to_string())
@@ -102,12 +101,12 @@ pub fn armed(groups: &[GroupStatus]) -> Option<String> {
         }
     }
     let line = |(ArmedSeen { operation, actor, expires_ms, .. }, groups): (&ArmedSeen, Vec<&str>)| {
-        sanitized(&format!(
+        format!(
             "{operation} is armed by {} until {}, for {}",
             Actor::display_name(actor),
             date(*expires_ms),
             outage::named(&groups)
-        ))
+        )
     };
     (!moves.is_empty()).then(|| moves.into_values().map(line).collect::<Vec<_>>().join("\n"))
 }

@@ -13,9 +13,9 @@ use towpath_plans::gates::{Acceptance, shell_option};
 use towpath_plans::migration::Until;
 use towpath_plans::model::{format_count, format_duration};
 
+use crate::escape::escaped;
 use crate::failure::Failure;
 use crate::received::{ReceivedOperation, outcome_of};
-use crate::rendered::sanitized;
 
 /// The whole text. Fields that a newer service sends and this version does not know are left out; `--json`
 /// prints them.
@@ -25,10 +25,12 @@ pub fn text(view: &ReceivedOperation, colours: bool) -> String {
 
 /// As [`text`], with `note` above the next command.
 pub fn text_with_note(view: &ReceivedOperation, note: &str, colours: bool) -> String {
-    let found = match outcome_of(view) {
-        Ok(Some(outcome)) => details(view, outcome, colours),
-        Ok(None) => vec![verdict(view, "done")],
-        Err(failure) => vec![verdict(view, "done"), unparsed(view, failure)],
+    // The next command needs the real names, and quotes them itself.
+    let shown = &*escaped(view);
+    let found = match outcome_of(shown) {
+        Ok(Some(outcome)) => details(shown, outcome, colours),
+        Ok(None) => vec![verdict(shown, "done")],
+        Err(failure) => vec![verdict(shown, "done"), unparsed(shown, failure)],
     };
     let parts: Vec<String> =
         found.into_iter().chain([note.to_owned(), next(view)]).filter(|part| !part.is_empty()).collect();
@@ -61,7 +63,7 @@ fn details(view: &ReceivedOperation, outcome: &Outcome, colours: bool) -> Vec<St
 }
 
 fn unparsed(view: &ReceivedOperation, failure: &Failure) -> String {
-    let (cause, fix) = (sanitized(&failure.problem.message), failure.problem.fixes.join("; "));
+    let (cause, fix) = (&failure.problem.message, failure.problem.fixes.join("; "));
     format!("! {cause}\nfix: {fix}; `towpath watch {} --json` prints the result", view.id)
 }
 
@@ -70,7 +72,7 @@ pub(super) fn verdict(view: &ReceivedOperation, done: &str) -> String {
     let ReceivedOperation { verb, family, .. } = view;
     let dry = if view.request.dry_run { " (dry run: nothing was changed)" } else { "" };
     // A problem may name groups and clients, whose names anybody can choose.
-    match view.problem.as_deref().map(sanitized) {
+    match view.problem.as_deref() {
         Some(problem) if view.request.dry_run && view.exit_code == Some(exit::FAILED) => {
             format!("{verb} of {family}: failed{dry}\n{problem}")
         }
@@ -141,7 +143,7 @@ fn migration(view: &ReceivedOperation, outcome: &MigrationOutcome) -> Vec<String
     let stages = outcome.stages.iter().enumerate().map(|(index, stage)| format!("{:>3}. {stage}", index + 1));
     let lines: Vec<String> =
         stages.chain(outcome.warnings.iter().map(|warning| format!("! {warning}"))).collect();
-    vec![verdict(view, done), sanitized(&lines.join("\n"))]
+    vec![verdict(view, done), lines.join("\n")]
 }
 
 fn link(view: &ReceivedOperation, linked: &LinkOutcome) -> Vec<String> {
@@ -154,7 +156,7 @@ fn link(view: &ReceivedOperation, linked: &LinkOutcome) -> Vec<String> {
             source.name, source.cluster_id, target.name, target.cluster_id
         ),
     ];
-    parts.extend(linked.warnings.iter().map(|warning| format!("! {}", sanitized(warning))));
+    parts.extend(linked.warnings.iter().map(|warning| format!("! {warning}")));
     parts
 }
 
@@ -196,7 +198,7 @@ fn overrides(view: &ReceivedOperation) -> String {
         let option = statement.rsplit_once(" (").and_then(|(_, option)| option.strip_suffix(')'));
         options.extend(option.filter(|it| it.starts_with("--") && !it.contains(' ')).map(str::to_owned));
     }
-    options.iter().map(|option| format!(" {}", sanitized(option))).collect()
+    options.iter().map(|option| format!(" {option}")).collect()
 }
 
 fn next(view: &ReceivedOperation) -> String {
@@ -220,7 +222,7 @@ fn next(view: &ReceivedOperation) -> String {
                 Ok(Some(Outcome::Link(linked))) => linked.file.as_str(),
                 _ => "FILE",
             };
-            format!("towpath link {}", sanitized(file))
+            format!("towpath link {file}")
         }
         (Kind::Resume | Kind::Pause | Kind::Cancel, true) if view.request.dry_run => {
             format!("towpath {verb} {family}{}", overrides(view))

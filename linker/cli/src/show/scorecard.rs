@@ -8,7 +8,6 @@ use towpath_wording::scorecard::{age, attested, observed};
 
 use super::{NOTHING, Tone, cell, cost, outcome, table, trimmed};
 use crate::received::ReceivedOperation;
-use crate::rendered::sanitized;
 
 /// A longer name wraps, so that the measurements stay readable.
 const TITLE_CHARS_MAX: u16 = 36;
@@ -35,9 +34,7 @@ pub fn overview(scorecard: &Scorecard, colours: bool) -> String {
             entry(check),
         ];
         rows.add_row(
-            [Cell::new(name), toned(domain.word(), domain.result)]
-                .into_iter()
-                .chain(texts.map(|text| Cell::new(sanitized(&text)))),
+            [Cell::new(name), toned(domain.word(), domain.result)].into_iter().chain(texts.map(Cell::new)),
         );
         open.extend(
             attested(domain).or_else(|| shortfall(check).map(|text| format!("{}: {text}", domain.domain))),
@@ -63,7 +60,7 @@ pub fn overview(scorecard: &Scorecard, colours: bool) -> String {
     paragraphs([
         format!("readiness of {family}: {}", scorecard.summary()),
         rows.to_string(),
-        sanitized(&open.join("\n")),
+        open.join("\n"),
         next,
     ])
 }
@@ -111,7 +108,7 @@ fn short_title(score: &CheckScore) -> String {
 /// Every check of one domain, with its findings.
 pub fn domain(family: &str, domain: &DomainScore, colours: bool) -> String {
     let verdict = format!("{} of {family}: {}", domain.domain, domain.word());
-    let attested = sanitized(&attested(domain).unwrap_or_default());
+    let attested = attested(domain).unwrap_or_default();
     paragraphs([
         verdict,
         checks(&domain.checks, colours),
@@ -148,9 +145,8 @@ fn checks(scores: &[CheckScore], colours: bool) -> String {
     for score in scores {
         let side = score.side.map_or_else(|| "both".to_owned(), |side| side.to_string());
         let result = format!("{}{}", score.result, if score.counts { "" } else { " (not counted)" });
-        let first = [Cell::new(sanitized(&score.title())), Cell::new(side), toned(result, score.result)];
-        let rest = [observed(score), score.budget.clone(), age(score), entry(score)]
-            .map(|text| Cell::new(sanitized(&text)));
+        let first = [Cell::new(score.title()), Cell::new(side), toned(result, score.result)];
+        let rest = [observed(score), score.budget.clone(), age(score), entry(score)].map(Cell::new);
         rows.add_row(first.into_iter().chain(rest).take(columns));
     }
     rows.to_string()
@@ -169,7 +165,7 @@ fn findings(scores: &[CheckScore], with_fixes: bool) -> String {
             .collect();
         (!lines.is_empty()).then(|| format!("{}{side}:{lines}", score.title()))
     });
-    sanitized(&each.collect::<Vec<_>>().join("\n"))
+    each.collect::<Vec<_>>().join("\n")
 }
 
 fn shortfall(score: &CheckScore) -> Option<String> {

@@ -19,7 +19,6 @@ use towpath_wording::owners::{in_brief, merged};
 use super::{
     NOTHING, Tone, alarms, at_most, cell, count, counted, date, maybe, numbers, operations, table, trimmed,
 };
-use crate::rendered::sanitized;
 
 /// Rows of one table; what is beyond is counted, `--partitions` and `--json` show all.
 const ROWS_MAX: usize = 40;
@@ -44,7 +43,7 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
     if is_over(status) {
         parts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
         if let Some(watch) = &status.source_watch {
-            parts.push(sanitized(&watch.summary));
+            parts.push(watch.summary.clone());
             parts.extend(owners(&status.owners));
         }
         if !status.groups.is_empty() {
@@ -104,7 +103,7 @@ fn owners(answers: &[OwnerAnswer]) -> Option<String> {
         let reason = one.answer.reason.replace('\n', " ");
         text.push_str(&format!("\n  {}: {}\n    {reason}", one.subject(), one.answer.instruction()));
     }
-    Some(sanitized(&text) + &more(shared.len(), "answers"))
+    Some(text + &more(shared.len(), "answers"))
 }
 
 /// What still protects each completed family, and who has not left its source.
@@ -116,7 +115,7 @@ fn source_watches(ended: &[FamilyStatus]) -> String {
         let remaining = Vec::from_iter(family.owners.iter().filter(|it| it.answer != Answer::Done).cloned());
         in_brief(&remaining).iter().for_each(|line| text.push_str(&format!("  {line}\n")));
     }
-    if text.is_empty() { text } else { format!("\n{}", sanitized(&text)) }
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 fn catch_up(status: &FamilyStatus) -> Option<String> {
@@ -137,7 +136,7 @@ fn next_step(next: &NextStep, shown_alarms: &[Alarm]) -> String {
         }
     }
     let advice = next.advice.as_ref().map(|advice| format!("\nmeanwhile: {advice}")).unwrap_or_default();
-    sanitized(&text) + &more(next.waiting_for.len(), "waits") + &sanitized(&advice)
+    text + &more(next.waiting_for.len(), "waits") + &advice
 }
 
 /// The next step of each family, with its most important waits.
@@ -156,7 +155,7 @@ fn next_steps(families: &[FamilyStatus]) -> String {
         }
         in_brief(&family.owners).iter().for_each(|line| text.push_str(&format!("  {line}\n")));
     }
-    if text.is_empty() { text } else { format!("\n{}", sanitized(&text)) }
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 /// Given up or ended: the journal's words are all there is.
@@ -312,11 +311,11 @@ fn unplanned(unplanned: &UnplannedGroups, source: &str) -> Option<String> {
     }
     let mut text = format!("not in the plan, on {source}:");
     for group in unplanned.groups.iter().take(ROWS_MAX) {
-        text.push_str(&format!("\n  {}", sanitized(&group.to_string())));
+        text.push_str(&format!("\n  {group}"));
     }
     text.push_str(&more(unplanned.groups.len(), "groups"));
     for gap in &unplanned.incomplete {
-        text.push_str(&format!("\n! this list is incomplete: {}\n  fix: {}", sanitized(&gap.cause), gap.fix));
+        text.push_str(&format!("\n! this list is incomplete: {}\n  fix: {}", gap.cause, gap.fix));
     }
     Some(text)
 }
@@ -350,7 +349,7 @@ fn name_switch(status: &FamilyStatus) -> Option<String> {
     let (current, other) = match switch.leads_to {
         Some(Side::Source) => (&status.source.name, &status.target.name),
         Some(Side::Target) => (&status.target.name, &status.source.name),
-        None => return Some(sanitized(&format!("it is not known where {} leads", switch.name))),
+        None => return Some(format!("it is not known where {} leads", switch.name)),
     };
     let mut lines = vec![format!("{} leads to {current}", switch.name)];
     if switch.leads_to == Some(Side::Source) {
@@ -359,7 +358,7 @@ fn name_switch(status: &FamilyStatus) -> Option<String> {
     for left in switch.not_followed.iter().take(ROWS_MAX) {
         lines.push(format!("  {} has not followed, and is still on {other}: {}", left.group, left.names()));
     }
-    let lines: Vec<String> = lines.iter().map(|line| sanitized(&line.replace('\n', " "))).collect();
+    let lines: Vec<String> = lines.iter().map(|line| line.replace('\n', " ")).collect();
     Some(lines.join("\n") + &more(switch.not_followed.len(), "groups"))
 }
 
@@ -379,7 +378,7 @@ fn redeploys(status: &FamilyStatus) -> Option<String> {
     }
     lines.extend(status.producer_redeploy.iter().map(|it| format!("producers in the last minute: {it}")));
     lines.extend(status.key_order.iter().take(ROWS_MAX).map(|topic| topic.summary()));
-    let lines: Vec<String> = lines.iter().map(|line| sanitized(&line.replace('\n', " "))).collect();
+    let lines: Vec<String> = lines.iter().map(|line| line.replace('\n', " ")).collect();
     (!lines.is_empty() && status.outages.is_empty()).then(|| lines.join("\n"))
 }
 
@@ -390,7 +389,7 @@ fn throttling(status: &FamilyStatus) -> Option<String> {
     let lines: Vec<String> = status.throttled.iter().take(ROWS_MAX).map(ToString::to_string).collect();
     Some(format!(
         "{}{}\n  fix: raise the quota of the client ID or of Towpath's user (docs/guides/deploying.md#quotas)",
-        sanitized(&lines.join("\n")),
+        lines.join("\n"),
         more(status.throttled.len(), "clients")
     ))
 }
@@ -505,7 +504,7 @@ fn diff(status: &FamilyStatus) -> String {
 fn next(status: &FamilyStatus) -> String {
     let family = &status.family;
     if let Some(next) = status.next.as_ref().filter(|_| status.outages.is_empty()) {
-        return sanitized(&next.command);
+        return next.command.clone();
     }
     // An older service does not report the next step.
     let on_source = status.groups.iter().any(|group| group.record.state == GroupState::OnSource);

@@ -8,7 +8,6 @@ use towpath_wording::alarms::{of_tables, table_order};
 
 use super::{COLUMNS_MAX, NOTHING, Tone, alarms, cell, count, counted, date, numbers, table};
 use crate::received::ReceivedOperation;
-use crate::rendered::sanitized;
 
 const ROWS_MAX: usize = 40;
 
@@ -66,7 +65,7 @@ pub fn overview(tables: &[TableStatus], colours: bool) -> String {
     if tables.len() > ROWS_MAX {
         notes.push_str(&format!("\n… and {} more tables; --json shows all", tables.len() - ROWS_MAX));
     }
-    format!("{rows}\n{}", sanitized(&notes)).trim_end().to_owned()
+    format!("{rows}\n{notes}").trim_end().to_owned()
 }
 
 fn details(one: &TableStatus) -> String {
@@ -80,7 +79,7 @@ fn details(one: &TableStatus) -> String {
             .map(|ms| format!("{} to erase by {}", counted(one.erasures_pending, "key"), date(ms))),
     );
     lines.extend(one.query.iter().map(|query| format!("read it: {query}")));
-    sanitized(&lines.join("\n"))
+    lines.join("\n")
 }
 
 fn dropped(fields: &str) -> Option<String> {
@@ -109,11 +108,11 @@ pub fn preview(preview: &TablePreview) -> String {
         }
     }
     let sampled = counted(preview.sampled, "record");
-    sanitized(&format!(
+    format!(
         "{}: {sampled} sampled (dry run: nothing was changed)\n\n{columns}\n\n{}",
         preview.table,
         lines.join("\n")
-    ))
+    )
 }
 
 pub fn outcome(view: &ReceivedOperation, outcome: &TableOutcome, colours: bool) -> Vec<String> {
@@ -137,6 +136,6 @@ pub fn outcome(view: &ReceivedOperation, outcome: &TableOutcome, colours: bool) 
         .query
         .as_ref()
         .filter(|_| view.verb == OperationKind::TableApply)
-        .map(|query| sanitized(&format!("read it: {query}")));
-    vec![sanitized(&lines.join("\n")), overview(&[table], colours), query.unwrap_or_default()]
+        .map(|query| format!("read it: {query}"));
+    vec![lines.join("\n"), overview(&[table], colours), query.unwrap_or_default()]
 }

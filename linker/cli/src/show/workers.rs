@@ -4,7 +4,6 @@ use towpath_api::WorkerStatus;
 use towpath_plans::model::format_size;
 
 use super::{at_most, count, numbers, table};
-use crate::rendered::sanitized;
 
 /// Omits why jobs fail, because an alarm reports that.
 pub fn overview(workers: &[WorkerStatus], colours: bool) -> String {
@@ -12,7 +11,7 @@ pub fn overview(workers: &[WorkerStatus], colours: bool) -> String {
     let mut notes = String::new();
     for worker in workers {
         lines.add_row([
-            sanitized(&worker.name),
+            worker.name.clone(),
             count(worker.partitions),
             format!("{}/s", format_size(worker.bytes_per_s)),
             format_size(worker.read_bytes),
@@ -27,5 +26,5 @@ pub fn overview(workers: &[WorkerStatus], colours: bool) -> String {
     }
     numbers(&mut lines, &[1, 2, 3, 4, 5, 6]);
     at_most(&mut lines, 0, 35);
-    format!("{lines}{}", sanitized(&notes))
+    format!("{lines}{notes}")
 }

@@ -13,6 +13,7 @@ use towpath_linker_base::outage::named;
 use towpath_linker_groups::memberless::watch_time;
 use towpath_linker_groups::survey::Denied;
 use towpath_plans::Side;
+use towpath_plans::discovery::printable;
 use towpath_plans::gates::{Acceptance, Risk, Verdict, quoted};
 use towpath_plans::model::format_count;
 use towpath_plans::transition::{GroupMove, GroupState, Route};
@@ -186,7 +187,7 @@ impl Checks<'_> {
         match left.as_slice() {
             [] => Ok(()),
             left => Err(LinkerError::refused(
-                format!("not on the target: {}", left.join(", ")),
+                format!("not on the target: {}", printable(&left.join(", "))),
                 commands.join("; "),
             )),
         }
@@ -240,7 +241,8 @@ impl Checks<'_> {
         }
         if !blocking.is_empty() {
             let described = || blocking.iter().take(DESCRIBED_MAX);
-            let mut lines: Vec<String> = described().map(|group| format!("\n  {group}")).collect();
+            let mut lines: Vec<String> =
+                described().map(|group| format!("\n  {}", printable(&group.to_string()))).collect();
             if blocking.len() > DESCRIBED_MAX {
                 lines.push(format!(
                     "\n  and {} more, which `towpath status` lists",

@@ -2,13 +2,13 @@
 
 use towpath_api::exit;
 use towpath_broker::backup::{Location, Verified, verify};
+use towpath_plans::discovery::printable;
 use towpath_plans::model::format_count;
 
 use super::{Arguments, SHOWN_MAX};
 use crate::broker::stores;
 use crate::failure::{ExitResult, Failure};
 use crate::output::Output;
-use crate::rendered::sanitized;
 
 pub async fn run(destination: &Location, arguments: &Arguments, output: &Output) -> ExitResult {
     if arguments.accept_loss.is_some() {
@@ -32,7 +32,7 @@ fn text_of(verified: &Verified, arguments: &Arguments) -> String {
     let Verified { checksums, backups, objects, intact_objects, damaged, repaired, store } = verified;
     let at = &arguments.store;
     let Some(newest) = backups.keys().next_back() else {
-        return sanitized(&format!("{at} has no finished backup; fix: run `towpath broker backup`"));
+        return format!("{at} has no finished backup; fix: run `towpath broker backup`");
     };
     let verdict =
         if verified.is_clean() { "clean".to_owned() } else { format_count(damaged.len(), "finding") };
@@ -67,5 +67,5 @@ fn text_of(verified: &Verified, arguments: &Arguments) -> String {
             lines.push(format!("fix: towpath broker backup --store {store} --to {at}"));
         }
     }
-    Vec::from_iter(lines.iter().map(|line| sanitized(line))).join("\n")
+    Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
 }

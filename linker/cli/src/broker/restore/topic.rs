@@ -10,7 +10,6 @@ use towpath_plans::model::{format_count, format_size};
 use crate::broker::stores;
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
-use crate::rendered::sanitized;
 
 pub async fn run(store: &Location, name: &str, replaces: bool, output: &Output) -> ExitResult {
     let (topic, replaced, is_served) = match restore(store, name, replaces).await.map_err(stores::failed)? {
@@ -39,7 +38,7 @@ pub async fn run(store: &Location, name: &str, replaces: bool, output: &Output) 
     let mut lines =
         vec![format!("restored topic {} ({partitions}) with its configs and committed offsets", topic.name)];
     lines.extend(replaced.map(|id| format!("the replaced topic is deleted, and can be restored as {id}")));
-    lines.extend(topic.link.iter().map(|link| sanitized(&format!("the topic still belongs to link {link}"))));
+    lines.extend(topic.link.iter().map(|link| format!("the topic still belongs to link {link}")));
     let next = if is_served {
         "\nnext: restart the topic's clients"
     } else {

@@ -19,6 +19,7 @@ use towpath_plans::acls::{
     ANONYMOUS, Acl, EVERYBODY, Operation, ResourceType, Stop, stopped_operation,
     transactional_ids_of_writers, worker_principals,
 };
+use towpath_plans::discovery::printable;
 use towpath_plans::gates::{shell_word, transactional_producer_rights};
 use towpath_plans::model::format_rounded;
 use towpath_plans::transition::GroupState;
@@ -29,7 +30,7 @@ use towpath_wire::private::FORWARDED_ID_INFIX;
 use super::{Arguments, SOME_PRODUCER, SOMEBODY, application_rights, clusters_of, grants, is_copied};
 use crate::failure::Failure;
 use crate::output::note;
-use crate::rendered::{Rendered, sanitized};
+use crate::rendered::Rendered;
 use crate::service::{Api, of_family};
 use crate::setup::path_argument;
 use crate::show;
@@ -73,7 +74,7 @@ pub(super) async fn run(plans: &[Plan], config: &ServiceConfig, arguments: &Argu
     let document = json!({ "created": if creates { count } else { 0 }, "commands": commands });
     let acls = show::counted(count as u64, "ACL");
     if !creates {
-        let text = sanitized(&format!("# {acls} to create; nothing was changed.\n{}", commands.join("\n")));
+        let text = format!("# {acls} to create; nothing was changed.\n{}", commands.join("\n"));
         return Ok(Rendered { text, document, exit_code: exit::DONE });
     }
     if count > 0 {
@@ -235,7 +236,7 @@ async fn denials(plans: &[Plan], config: &ServiceConfig, arguments: &Arguments) 
     let mut exempt = own.to_vec();
     for worker in worker_principals(&administrator.acls, &reported.flatten().cloned().collect()) {
         if !exempt.contains(&worker) {
-            note(&sanitized(&format!("--deny omits {worker}, which is a worker's principal.")));
+            note(&printable(&format!("--deny omits {worker}, which is a worker's principal.")));
             exempt.push(worker);
         }
     }
@@ -382,9 +383,10 @@ fn check_all_moved(remaining: &[String]) -> Result<(), Failure> {
     if remaining.is_empty() {
         return Ok(());
     }
-    let message = format!("the ACLs would stop clients that have not moved: {}", remaining.join(", "));
+    let message =
+        format!("the ACLs would stop clients that have not moved: {}", printable(&remaining.join(", ")));
     let fix = "move them with `towpath migrate`, or pass only the plans of the families that have moved";
-    Err(Failure { exit_code: exit::GATE_FAILED, ..Failure::caller(sanitized(&message), fix) })
+    Err(Failure { exit_code: exit::GATE_FAILED, ..Failure::caller(message, fix) })
 }
 
 /// The principals of the service and of the user in the broker's `sources:`.
@@ -466,7 +468,7 @@ fn table(changes: &[Change]) -> String {
     for (cluster, acl, operations) in by_resource(changes) {
         let resource = format!("{} {}{}", acl.kind, acl.name, if acl.is_prefix { "*" } else { "" });
         let access = format!("{} {}", if acl.allows { "allow" } else { "DENY" }, operations.join(", "));
-        table.add_row([&cluster.name, &acl.principal, &resource, &access].map(|text| sanitized(text)));
+        table.add_row([&cluster.name, &acl.principal, &resource, &access].map(|text| printable(text)));
     }
     show::trimmed(&table.to_string())
 }

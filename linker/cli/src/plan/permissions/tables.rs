@@ -16,7 +16,7 @@ use super::Arguments;
 use crate::commands::link::text_of;
 use crate::commands::table::is_table_file;
 use crate::plan::refused;
-use crate::rendered::{Rendered, sanitized};
+use crate::rendered::Rendered;
 use crate::setup::config_beside;
 
 pub fn is_table(path: &Path) -> bool {
@@ -65,9 +65,5 @@ pub(super) fn run(arguments: &Arguments) -> Result<Rendered> {
             json!({ "table": file.table, "cluster": file.cluster, "command": command, "storage": storage }),
         );
     }
-    Ok(Rendered {
-        text: sanitized(&lines.join("\n")),
-        document: json!({ "tables": documents }),
-        exit_code: exit::DONE,
-    })
+    Ok(Rendered { text: lines.join("\n"), document: json!({ "tables": documents }), exit_code: exit::DONE })
 }

@@ -10,7 +10,7 @@ use towpath_plans::gates::worker_rights;
 use towpath_plans::{Plan, Side};
 
 use super::{Arguments, Cluster, add, add_admin_logins};
-use crate::rendered::{Rendered, sanitized};
+use crate::rendered::Rendered;
 
 pub(super) fn script(plans: &[Plan], config: &WorkerConfig, arguments: &Arguments) -> Result<Rendered> {
     if arguments.apply || arguments.deny {
@@ -56,5 +56,5 @@ pub(super) fn script(plans: &[Plan], config: &WorkerConfig, arguments: &Argument
         }
     }
     let document = json!({ "grants": documents });
-    Ok(Rendered { text: sanitized(&lines.join("\n")), document, exit_code: exit::DONE })
+    Ok(Rendered { text: lines.join("\n"), document, exit_code: exit::DONE })
 }
