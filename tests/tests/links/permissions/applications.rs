@@ -299,6 +299,14 @@ async fn an_allow_acl_is_not_copied_to_a_target_that_ignores_its_deny_acl_for_a_
     let alarms = running.alarms();
     let alarm = alarms.iter().find(|alarm| alarm.cause.contains("127.0.0.0/8"));
     assert!(alarm.is_some_and(|alarm| alarm.stops_migration()), "{alarms:#?}");
+
+    // The target already has the allow ACL that this deny ACL limits.
+    add_acls(&clusters.source.admin, &WORKER_ACLS[0].replace("worker", "shop")).await;
+    running.access.as_ref().unwrap().sync().await;
+    let alarms = running.alarms();
+    let alarm = alarms.iter().find(|alarm| alarm.cause.contains("the target allows what the source denies"));
+    let fix = &alarm.unwrap_or_else(|| panic!("{alarms:#?}")).fix.text;
+    assert!(fix.contains("--remove") && fix.contains("User:shop"), "{fix}");
     service.close().await;
     clusters.stop().await;
 }
