@@ -15,7 +15,6 @@ use anyhow::{Context, Result, anyhow};
 use tokio::sync::oneshot;
 
 use super::cores::pin_thread;
-use super::proc::cpu_seconds;
 use super::results::Pinned;
 
 /// As the disk WAL's files are used over and over.
@@ -50,7 +49,7 @@ pub fn produce(folder: &Path, bytes: usize, batch_bytes: usize, pinned: Option<&
     });
     pin_thread(pinned)?;
     let (mut segment, mut group, mut places) = (vec![0; SEGMENT_BYTES], 0, (0..).step_by(GROUP_BYTES));
-    let start = cpu_seconds("thread-self")?;
+    let start = thread_cpu_seconds()?;
     let (mut received, mut objects) = (0, 0);
     loop {
         let read = receiver.read(&mut segment[received..])?;
@@ -75,7 +74,7 @@ pub fn produce(folder: &Path, bytes: usize, batch_bytes: usize, pinned: Option<&
             break;
         }
     }
-    let took = cpu_seconds("thread-self")? - start;
+    let took = thread_cpu_seconds()? - start;
     sending.join().map_err(|_| anyhow!("the sending thread panicked"))??;
     for object in 0..objects {
         std::fs::remove_file(folder.join(format!("floor-{object}")))?;
@@ -92,7 +91,7 @@ pub fn catch_up(folder: &Path, bytes: usize, pinned: Option<&Pinned>) -> Result<
     let receiving = thread::spawn(move || std::io::copy(&mut receiver, &mut std::io::sink()));
     pin_thread(pinned)?;
     let mut content = vec![0; READ_BYTES];
-    let start = cpu_seconds("thread-self")?;
+    let start = thread_cpu_seconds()?;
     let mut place = 0;
     loop {
         let read = file.read_at(&mut content, place)?;
@@ -102,11 +101,19 @@ pub fn catch_up(folder: &Path, bytes: usize, pinned: Option<&Pinned>) -> Result<
         sender.write_all(&content[..read])?;
         place += read as u64;
     }
-    let took = cpu_seconds("thread-self")? - start;
+    let took = thread_cpu_seconds()? - start;
     drop(sender);
     receiving.join().map_err(|_| anyhow!("the receiving thread panicked"))??;
     std::fs::remove_file(&path)?;
     Ok(took / (place as f64 / 1e9))
+}
+
+/// CPU-seconds of the calling thread. The scheduler counts nanoseconds, so work that is shorter than a tick counts too.
+fn thread_cpu_seconds() -> Result<f64> {
+    const PATH: &str = "/proc/thread-self/schedstat";
+    let text = std::fs::read_to_string(PATH).with_context(|| format!("read {PATH}"))?;
+    let nanoseconds: f64 = text.split(' ').next().unwrap_or_default().parse().context(PATH)?;
+    Ok(nanoseconds / 1e9)
 }
 
 /// Both ends of a connection.

@@ -7,8 +7,7 @@ use anyhow::{Context, Result};
 /// `USER_HZ`, which Linux fixes at 100 for what it shows to programs.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// CPU-seconds since its start, user and system, of all threads of a process, by its id; of the thread that
-/// asks, by `thread-self`.
+/// CPU-seconds since its start, user and system, of all threads of a process, by its id.
 pub fn cpu_seconds(whose: impl Display) -> Result<f64> {
     let path = format!("/proc/{whose}/stat");
     let text = std::fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
