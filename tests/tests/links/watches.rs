@@ -1,7 +1,6 @@
 //! The conditions of gates are watched after the move.
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use tokio::task::block_in_place;
 use towpath_env::Env;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_tests::estate::cluster::Cluster;
@@ -102,7 +101,10 @@ async fn the_reported_pattern_of_a_kip_848_member_replaces_the_guess_from_names(
     let mut alarms = estate.service.family(FAMILY).unwrap().link.other_topics.alarms();
     alarms.retain(is(AlarmKind::SimilarTopic));
     assert_eq!(alarms.len(), 1, "{alarms:?}");
-    block_in_place(|| drop(member));
+    // librdkafka can wait forever if it serves an assignment after its group has closed.
+    let (closing, closed) = tokio::sync::oneshot::channel::<()>();
+    std::thread::spawn(move || drop((member, closing)));
+    let _ = tokio::time::timeout(std::time::Duration::from_secs(10), closed).await;
     estate.stop().await;
 }
 
