@@ -17,7 +17,14 @@ matrix_all:
 timeout_s: 400
 nodes:
   legacy: { managed: "${profile}" }
-  target: { broker: { config: { sources: { legacy: { properties: "${dir}/legacy.properties" } } } } }
+  # Without an authorizer, the broker would forward nothing to a source that requires a login.
+  target:
+    broker:
+      config:
+        authorizer: acls
+        super_users: ["User:ANONYMOUS"]
+        link_principals: ["User:ANONYMOUS"]
+        sources: { legacy: { properties: "${dir}/legacy.properties" } }
   service: { serve: { target: target } }
 steps:
   - topic: { on: legacy, name: views, partitions: 4 }
