@@ -15,7 +15,8 @@ use crate::wait;
 /// Longer than `delete_grace_ms` of [`super::SMALL_LIMITS`].
 pub const GRACE: Duration = Duration::from_secs(10);
 const AUDIT_MAX: Duration = Duration::from_secs(120);
-const SWEEPS_MAX: Duration = Duration::from_secs(180);
+/// A sweep that finds an orphan before its records have been uploaded again is repeated only after 310 s.
+const SWEEPS_MAX: Duration = Duration::from_secs(400);
 /// What `towpath broker audit` exits with when it found something.
 const FINDINGS: i32 = 5;
 
