@@ -14,7 +14,7 @@ mod rollback_window;
 mod scorecard;
 pub mod unplanned;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use towpath_api::{Outage, Wait};
@@ -61,6 +61,9 @@ pub struct Running {
     pub(crate) unplanned_on_target: parking_lot::Mutex<Vec<String>>,
     /// What the armed moves last found to block each part. A part has no entry until its gates have been evaluated.
     pub(crate) blockers: parking_lot::Mutex<BTreeMap<Part, Vec<Wait>>>,
+    /// The groups that a migration is rolling back to their instances. Until the migration has journaled that it may
+    /// repeat their cutover, such a rollback looks like a person's.
+    pub(crate) returning: parking_lot::Mutex<BTreeSet<String>>,
     pub(crate) starvation: Arc<StarvationWatch>,
     pub(crate) alarm_starts: parking_lot::Mutex<StartTimes>,
     pub(crate) reachability: Arc<Reachability>,

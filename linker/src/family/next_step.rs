@@ -189,7 +189,7 @@ impl Running {
             for part in &rolled_back {
                 if let Part::Group(group) = part
                     && let Some(record) = recorded.families.get(name).and_then(|it| it.groups.get(group))
-                    && record.verb == Some(MoveKind::Rollback)
+                    && (record.verb == Some(MoveKind::Rollback) || self.returning.lock().contains(group))
                 {
                     waits.push(Wait::new("a rollback", format!("it is in progress for group {group}"), ""));
                     continue;

@@ -95,7 +95,9 @@ impl ArmedMove {
                 let may_cut_over_again = returned.iter().filter(|it| **it == name).count() + 1 < RETURNS_MAX;
                 names.insert(name);
                 moving.push(Box::pin(async move {
-                    (name, self.follow(running, name, mover, may_cut_over_again, ended).await)
+                    let has_returned = self.follow(running, name, mover, may_cut_over_again, ended).await;
+                    running.returning.lock().remove(name);
+                    (name, has_returned)
                 }));
             }
         }
@@ -216,6 +218,9 @@ impl ArmedMove {
         let side = verb.leaving().other();
         self.operation
             .step(Some(name), format!("all instances wait on the {side}, so the group follows them"));
+        if verb == MoveKind::Rollback {
+            running.returning.lock().insert(name.to_owned());
+        }
         let result = slot.run(Box::pin(mover.execute(verb, &request, &self.operation))).await;
         slot.release(mover.take_load());
         if result.exit_code == exit::DONE { Attempt::Moved } else { Attempt::Failed }

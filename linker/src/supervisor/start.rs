@@ -179,6 +179,7 @@ impl Supervisor {
             starvation: Arc::new(starvation),
             alarm_starts: parking_lot::Mutex::default(),
             blockers: parking_lot::Mutex::default(),
+            returning: parking_lot::Mutex::default(),
             survey: self.surveys.of(&link.source.name),
             unplanned_on_target: parking_lot::Mutex::default(),
             link,
