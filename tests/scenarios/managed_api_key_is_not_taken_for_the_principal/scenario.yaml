@@ -2,7 +2,13 @@ claim: On Confluent Cloud, --deny-direct never denies Towpath's own account, and
 tier: full
 nodes:
   legacy: { managed: confluent-cloud }
-  target: { broker: { config: { sources: { legacy: { properties: "${dir}/legacy.properties" } } } } }
+  target:
+    broker:
+      config:
+        authorizer: acls
+        super_users: ["User:ANONYMOUS"]
+        link_principals: ["User:ANONYMOUS"]
+        sources: { legacy: { properties: "${dir}/legacy.properties" } }
   service: { serve: { target: target } }
 declared:
   - { contains: "fence", why: the scenario removes Towpath's member from the group }
