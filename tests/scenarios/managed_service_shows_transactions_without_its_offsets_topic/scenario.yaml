@@ -5,7 +5,13 @@ matrix: { "profile exit names confirmed": ["confluent-cloud 0 ranker false", "ms
 timeout_s: 400
 nodes:
   legacy: { managed: "${profile}" }
-  target: { broker: { config: { sources: { legacy: { properties: "${dir}/legacy.properties" } } } } }
+  target:
+    broker:
+      config:
+        authorizer: acls
+        super_users: ["User:ANONYMOUS"]
+        link_principals: ["User:ANONYMOUS"]
+        sources: { legacy: { properties: "${dir}/legacy.properties" } }
   service: { serve: { target: target } }
 steps:
   - topic: { on: legacy, name: views, partitions: 4 }
