@@ -47,7 +47,7 @@ use crate::progress::with_progress;
 use crate::quota::Quotas;
 use crate::security::oauth::AccessTokens;
 use crate::security::{Authorizer, Users};
-use crate::server::{ByteBudget, Endpoint, FailedLogins, Listener, ListenerContext};
+use crate::server::{Endpoint, FailedLogins, Listener, ListenerContext, Shares};
 use crate::shared::Shared;
 use crate::storage::{ObjectMetrics, OpenWalStore, Registration, Stores, WalError, open_by_url};
 use crate::topic_use::TopicUses;
@@ -491,7 +491,7 @@ async fn open(
             limits.fetch_session_partitions_max,
             metrics.clone(),
         ),
-        fetch_budget: ByteBudget::new(limits.inflight_fetch_bytes_max, metrics.fetch_bytes_inflight.clone()),
+        fetch_budget: Shares::new(limits.inflight_fetch_bytes_max, 2, metrics.fetch_bytes_inflight.clone()),
         cost_budget: cost::budget(limits, metrics.decoded_bytes_inflight.clone()),
         objects,
         quotas: Arc::new(quotas),

@@ -251,8 +251,8 @@ pub struct Limits {
     /// stops reading from the connection. If unset, the limit is 64; with the object WAL, it is 1,024 while
     /// the requests total less than 8 MiB.
     pub inflight_produces_max: Option<usize>,
-    /// The maximum total size of the fetch responses that have not been sent yet. At the limit, fetches
-    /// return less data or wait. Metric: `fetch_bytes_inflight`.
+    /// The maximum size of one principal's fetch responses that have not been sent yet; all principals together
+    /// may take twice as much. At the limit, fetches return less data or wait. Metric: `fetch_bytes_inflight`.
     pub inflight_fetch_bytes_max: usize,
     /// The maximum size of a fetch response, unless a single batch is larger (Kafka's `fetch.max.bytes`).
     pub fetch_bytes_max: usize,

@@ -21,10 +21,11 @@ use crate::metadata::Metadata;
 use crate::metrics::ServerMetrics;
 use crate::partition::Partitions;
 use crate::quota::Quotas;
+use crate::security::Principal;
 use crate::security::acl::{Operation, Resource};
 use crate::security::oauth::AccessTokens;
 use crate::security::{Authorizer, Users};
-use crate::server::{ByteBudget, ClientContext, FailedLogins, Refusals};
+use crate::server::{ClientContext, FailedLogins, Refusals, Shares};
 use crate::storage::ObjectMetrics;
 use crate::topic_use::TopicUses;
 use crate::transaction::Transactions;
@@ -74,7 +75,7 @@ pub struct Shared {
     /// Incremental fetch sessions.
     pub fetch_sessions: FetchSessions,
     /// Fetch response bytes that may be in flight.
-    pub fetch_budget: Arc<ByteBudget>,
+    pub fetch_budget: Shares<Principal>,
     /// The memory for handling requests.
     pub cost_budget: CostBudget,
     /// Requests to the object store.

@@ -22,7 +22,7 @@ mod response;
 mod unauthenticated;
 mod window;
 
-pub use self::budget::{ByteBudget, Charge, Shares};
+pub use self::budget::{Charge, Shares};
 pub use self::client::ClientContext;
 pub use self::connection::{Answer, CloseReason, Handler, Request, Started};
 pub use self::endpoint::Endpoint;

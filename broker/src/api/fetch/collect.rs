@@ -91,7 +91,7 @@ impl<'a> Collector<'a> {
         requested: Vec<RequestedPartition>,
         rack: Option<&str>,
     ) -> Collector<'a> {
-        let charge = call.broker.fetch_budget.charge();
+        let charge = call.broker.fetch_budget.of(call.client.principal.clone()).charge();
         let image = call.broker.metadata.image();
         let access = call.broker.authorizer.access(&call.client, "Fetch");
         let mut last: Option<(TopicKey, Result<&Arc<TopicImage>, ResponseError>)> = None;

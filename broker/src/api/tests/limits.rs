@@ -130,6 +130,22 @@ async fn a_principal_that_holds_its_share_of_the_memory_delays_no_other() {
 }
 
 #[tokio::test]
+async fn the_unread_fetch_responses_of_one_principal_delay_no_other() {
+    let (broker, mut client, _directory) = broker_with_orders().await;
+    produce(&mut client, 0, batch(2, 10)).await;
+    let mut unread = broker.shared.fetch_budget.of(Principal::user("tenant")).charge();
+    unread.grow_within(broker.shared.config.limits.inflight_fetch_bytes_max as u32).await;
+    let request = fetch::request(&[fetch::wanted(0, 0)]);
+    let mut tenant = User::new(&broker, "tenant");
+    let mut waiting = Box::pin(tenant.call(11, &request));
+    assert!(futures::poll!(&mut waiting).is_pending());
+    let response = client.call(11, &request).await.unwrap();
+    assert!(!response.responses[0].partitions[0].records.as_ref().unwrap().is_empty());
+    drop(unread);
+    waiting.await;
+}
+
+#[tokio::test]
 async fn metadata_describes_a_repeated_topic_once() {
     let (_broker, mut client, _directory) = broker_with_orders().await;
     let topic = MetadataRequestTopic::default().with_name(Some(name("orders")));
