@@ -93,7 +93,7 @@ fn partition_count(
     }
     if let Err(reason) = broker.forwarding.check_writer(image, topic, &ctx.principal) {
         broker.refusals.log_request(ctx, API, version, &reason);
-        return Err(if reason.is_retriable {
+        return Err(if reason.is_retriable() {
             ResponseError::CoordinatorLoadInProgress
         } else {
             ResponseError::TopicAuthorizationFailed

@@ -39,7 +39,7 @@ use self::transactional::{Header, TransactionalBatch};
 use super::dispatch::{Call, encoded, refuse};
 use super::routing::{Leader, Routing};
 use super::topics::partition_of;
-use crate::forward::{Acknowledged, Admission, BypassesAcls, NotForwarded, ProduceSettings, Write, alias};
+use crate::forward::{Acknowledged, Admission, Bypass, NotForwarded, ProduceSettings, Write, alias};
 use crate::handover::{Admitted, Passing};
 use crate::metadata::{Image, TopicImage};
 use crate::partition::mirror::ForwardedAs;
@@ -214,9 +214,9 @@ impl Failure {
     }
 }
 
-impl From<BypassesAcls> for Failure {
-    fn from(error: BypassesAcls) -> Failure {
-        let code = if error.is_retriable {
+impl From<Bypass> for Failure {
+    fn from(error: Bypass) -> Failure {
+        let code = if error.is_retriable() {
             ResponseError::NotEnoughReplicas
         } else {
             ResponseError::TopicAuthorizationFailed
@@ -396,19 +396,15 @@ fn append_to_linked(
 ) -> Outcome {
     let (name, image) = (partition.name(), broker.metadata.image());
     let topic = image.visible_topic(name.topic_id);
+    // The source comes first, because the sender can be checked only once the source has responded.
+    let mirror = topic.and_then(|topic| topic.link());
+    let forwarded = mirror.map(|mirror| (mirror, broker.forwarding.source(&mirror.source_cluster_id)));
     if let Some(topic) = topic {
         broker.forwarding.check_writer(&image, topic, sender)?;
     }
-    if let Some(mirror) = topic.and_then(|topic| topic.link()) {
-        match broker.forwarding.source(&mirror.source_cluster_id) {
+    if let Some((mirror, source)) = forwarded {
+        match source {
             Ok(source) => {
-                // The source may have responded for the first time since the check above.
-                broker.forwarding.check_sender(
-                    &image,
-                    &mirror.source_cluster_id,
-                    sender,
-                    Resource::topic(&name.topic),
-                )?;
                 // Written before its producers moved, or mirrored meanwhile: the source would not know it any
                 // more.
                 let repeated = partition.repeated(&records);

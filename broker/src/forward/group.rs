@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use towpath_wire::client::admin::{GroupDescription, describe_groups};
 use towpath_wire::client::{Client, ClientError, Connection, To};
 
+use super::Bypass;
 use crate::group::classic::{JoinInput, JoinResult, JoinedMember, LeaveInput, SyncInput, SyncResult};
 use crate::group::consumer::{HeartbeatInput, HeartbeatResult, Rejection};
 use crate::group::records::{OffsetRecord, by_topic};
@@ -56,8 +57,7 @@ pub enum SourceFailure {
     Unreachable(String),
     /// The error concerns the broker's user, and would be fatal to the client.
     Denied(E),
-    /// See [`super::BypassesAcls`].
-    BypassesAcls,
+    Bypass(Bypass),
 }
 
 impl From<ClientError> for SourceFailure {
@@ -84,8 +84,7 @@ pub struct SourceOffsets {
 pub struct SourceGroup {
     /// `None` until the source has responded for the first time.
     pub client: Option<Client>,
-    /// See [`super::BypassesAcls`].
-    pub bypasses_acls: bool,
+    pub bypass: Option<Bypass>,
     /// The source cannot fence a broker that has been replaced.
     pub lease: Lease,
     pub group_id: String,
@@ -95,8 +94,8 @@ pub struct SourceGroup {
 
 impl SourceGroup {
     pub fn client(&self) -> Result<&Client, SourceFailure> {
-        if self.bypasses_acls {
-            return Err(SourceFailure::BypassesAcls);
+        if let Some(bypass) = self.bypass {
+            return Err(SourceFailure::Bypass(bypass));
         }
         self.client.as_ref().ok_or_else(|| {
             SourceFailure::Unreachable("the broker has not reached it since its start".to_owned())

@@ -12,6 +12,7 @@ use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_wire::client::admin::{has_authorizer, visible_acls};
 use towpath_wire::client::{Client, ClientError};
 
+use super::listeners::has_anonymous_listener;
 use super::{Forwarding, Source};
 use crate::config::BrokerConfig;
 use crate::metadata::{Image, TopicImage};
@@ -20,19 +21,43 @@ use crate::security::acl::{Acl, Acls, Operation, Pattern, Permission, Resource, 
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error(
-    "the source has ACLs, but this broker allows every client, so it passes nothing on to the source; fix: {}",
-    BypassesAcls::FIX
-)]
-pub struct BypassesAcls {
-    /// A change of ACLs can end the rejection, as when the link copies them, or a rollback removes its deny ACLs.
-    pub is_retriable: bool,
+/// The check of the source that a forwarded request would bypass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}, so the broker passes nothing on to the source; fix: {}", self.cause(), self.fix())]
+pub enum Bypass {
+    /// This broker has no authorizer.
+    Acls,
+    /// This broker allows everyone the resource, because it has no ACLs here.
+    AclsOfResource,
+    Login,
 }
 
-impl BypassesAcls {
-    pub const FIX: &str = "set `authorizer: acls` without `allow_everyone_if_no_acl_found` in the broker \
-                           configuration, and `security: copy` in the plan";
+impl Bypass {
+    pub fn cause(self) -> &'static str {
+        match self {
+            Bypass::Acls | Bypass::AclsOfResource => {
+                "the source has ACLs, but this broker allows every client"
+            }
+            Bypass::Login => "the source requires a login, but the client is anonymous",
+        }
+    }
+
+    pub fn fix(self) -> &'static str {
+        match self {
+            Bypass::Acls | Bypass::AclsOfResource => {
+                "set `authorizer: acls` without `allow_everyone_if_no_acl_found` in the broker configuration, and \
+                 `security: copy` in the plan"
+            }
+            Bypass::Login => {
+                "connect the client to a listener that requires a login (docs/guides/broker-authentication.md)"
+            }
+        }
+    }
+
+    /// A change of ACLs can end the rejection, as when the link copies them, or a rollback removes its deny ACLs.
+    pub fn is_retriable(self) -> bool {
+        self == Bypass::AclsOfResource
+    }
 }
 
 /// The resources on which this broker allows every client.
@@ -58,6 +83,8 @@ impl OpenResources {
 /// The resources on which a source may allow this broker more than another client.
 pub(super) enum RestrictedResources {
     None,
+    /// The source has no authorizer, but only clients with a login reach it.
+    AllForAnonymous,
     CoveredBy(Acls),
     All,
 }
@@ -69,46 +96,45 @@ impl Forwarding {
         source_cluster_id: &str,
         sender: &Principal,
         resource: Resource,
-    ) -> Result<(), BypassesAcls> {
+    ) -> Result<(), Bypass> {
         let Ok(source) = self.source(source_cluster_id) else { return Ok(()) };
-        if source.would_bypass_acls(image, resource) && source.principal() != Some(sender.to_string()) {
-            return Err(BypassesAcls { is_retriable: source.open_resources == OpenResources::WithoutAcls });
+        match source.bypass(image, resource) {
+            None => Ok(()),
+            Some(Bypass::Login) if !sender.is_anonymous() => Ok(()),
+            Some(_) if source.principal() == Some(sender.to_string()) => Ok(()),
+            Some(bypass) => Err(bypass),
         }
-        Ok(())
     }
 
     /// As [`Forwarding::check_sender`], if writes to the topic are forwarded or written back.
-    pub fn check_writer(
-        &self,
-        image: &Image,
-        topic: &TopicImage,
-        sender: &Principal,
-    ) -> Result<(), BypassesAcls> {
+    pub fn check_writer(&self, image: &Image, topic: &TopicImage, sender: &Principal) -> Result<(), Bypass> {
         let Some(mirror) = topic.mirror.as_ref() else { return Ok(()) };
         if topic.active_link().is_none() {
             return Ok(());
         }
         match self.check_sender(image, &mirror.source_cluster_id, sender, Resource::topic(&topic.name)) {
             // The producer cutover has compared the ACLs, and has then added its own on the source.
-            Err(error) if error.is_retriable && topic.is_written_back() => Ok(()),
+            Err(error) if error.is_retriable() && topic.is_written_back() => Ok(()),
             checked => checked,
         }
     }
 }
 
 impl Source {
-    pub(super) fn would_bypass_acls(&self, image: &Image, resource: Resource) -> bool {
-        let is_open = match self.open_resources {
-            OpenResources::None => false,
-            OpenResources::WithoutAcls => !image.acls.cover(resource),
-            OpenResources::All => true,
+    /// What an anonymous client's request for the resource would bypass.
+    pub(super) fn bypass(&self, image: &Image, resource: Resource) -> Option<Bypass> {
+        let of_acls = match self.open_resources {
+            OpenResources::None => return None,
+            OpenResources::WithoutAcls if image.acls.cover(resource) => return None,
+            OpenResources::WithoutAcls => Bypass::AclsOfResource,
+            OpenResources::All => Bypass::Acls,
         };
-        is_open
-            && match &*self.restricted_resources.lock() {
-                RestrictedResources::None => false,
-                RestrictedResources::CoveredBy(acls) => acls.cover(resource),
-                RestrictedResources::All => true,
-            }
+        match &*self.restricted_resources.lock() {
+            RestrictedResources::None => None,
+            RestrictedResources::AllForAnonymous => Some(Bypass::Login),
+            RestrictedResources::CoveredBy(acls) => acls.cover(resource).then_some(of_acls),
+            RestrictedResources::All => Some(of_acls),
+        }
     }
 
     /// Retries until the source responds.
@@ -117,7 +143,7 @@ impl Source {
         let Ok(found) = retry(client.env(), RetryPolicy::FOREVER, query).await else { return };
         let mut known = self.restricted_resources.lock();
         if matches!(found, RestrictedResources::All) && !matches!(*known, RestrictedResources::All) {
-            tracing::warn!(source = self.name, "{}", BypassesAcls { is_retriable: false });
+            tracing::warn!(source = self.name, "{}", Bypass::Acls);
         }
         *known = found;
     }
@@ -130,12 +156,20 @@ impl Source {
     }
 
     async fn query_restrictions(&self, client: &Client) -> Result<RestrictedResources, ClientError> {
+        let has_login = client.config().security.has_login();
         if !has_authorizer(client).await? {
-            return Ok(RestrictedResources::None);
+            let requires_login = has_login && !has_anonymous_listener(client).await?;
+            return Ok(if requires_login {
+                RestrictedResources::AllForAnonymous
+            } else {
+                RestrictedResources::None
+            });
         }
         // Without a login, the broker is `User:ANONYMOUS` like any client, and only its address can give it more.
-        if !client.config().security.has_login() {
-            let mut resources = visible_acls(client).await?.unwrap_or_default();
+        if !has_login {
+            let Some(mut resources) = visible_acls(client).await? else {
+                return Ok(RestrictedResources::All);
+            };
             resources.retain(|resource| resource.acls.iter().any(|acl| &*acl.host != WILDCARD));
             return Ok(RestrictedResources::CoveredBy(covering(&resources)));
         }

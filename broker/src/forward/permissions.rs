@@ -15,7 +15,7 @@ use towpath_wire::client::admin::{
 use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{ForwardingAccess, ForwardingCheck};
 
-use super::{Forwarding, Source};
+use super::{Bypass, Forwarding, Source};
 use crate::metadata::Image;
 use crate::security::acl::Resource;
 
@@ -51,10 +51,12 @@ impl Forwarding {
         switched_addresses.retain(|address| client.config().pin.is_switched(address));
         Ok(Some(ForwardingAccess {
             switched_addresses,
-            bypasses_acls: check
-                .topics
-                .iter()
-                .any(|topic| source.would_bypass_acls(image, Resource::topic(topic))),
+            bypasses_acls: check.topics.iter().any(|topic| {
+                matches!(
+                    source.bypass(image, Resource::topic(topic)),
+                    Some(Bypass::Acls | Bypass::AclsOfResource)
+                )
+            }),
             principal: source.principal(),
             denied: denied(Operation::Write),
             unreadable_topics: denied(Operation::Read),

@@ -28,6 +28,10 @@ impl Principal {
         Principal::user("ANONYMOUS")
     }
 
+    pub fn is_anonymous(&self) -> bool {
+        (&*self.kind, &*self.name) == ("User", "ANONYMOUS")
+    }
+
     /// The part before the colon.
     pub fn kind(&self) -> &str {
         &self.kind

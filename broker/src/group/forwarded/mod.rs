@@ -116,7 +116,7 @@ impl<'a> Forwarder<'a> {
         let settings = group.lock().forwarding()?.clone();
         let source = SourceGroup {
             client: broker.forwarding.client(&settings.source_cluster_id).ok().cloned(),
-            bypasses_acls: broker
+            bypass: broker
                 .forwarding
                 .check_sender(
                     &broker.metadata.image(),
@@ -124,7 +124,7 @@ impl<'a> Forwarder<'a> {
                     &ctx.principal,
                     Resource::group(group_id),
                 )
-                .is_err(),
+                .err(),
             lease: broker.partitions.lease().clone(),
             group_id: group_id.to_owned(),
             client_id: Arc::clone(&ctx.client_id),
@@ -136,7 +136,7 @@ impl<'a> Forwarder<'a> {
     /// As [`Forwarder::of`], for the linking service, which must still be able to move the group.
     pub fn for_link(broker: &'a Shared, ctx: &'a ClientContext, group_id: &str) -> Option<Forwarder<'a>> {
         let mut forwarder = Forwarder::of(broker, ctx, group_id)?;
-        forwarder.source.bypasses_acls = false;
+        forwarder.source.bypass = None;
         Some(forwarder)
     }
 

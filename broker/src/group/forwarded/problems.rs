@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::ResponseError;
 use towpath_wire::private::{ForwardingProblem, ForwardingProblemKind as Kind};
 
-use crate::forward::BypassesAcls;
 use crate::forward::group::SourceFailure;
 use crate::group::classic::Now;
 
@@ -66,10 +65,10 @@ impl Obstacle {
                 ),
                 "on the source, grant the user in the broker's `sources:` Read on the group and its topics",
             ),
-            Obstacle::Source(SourceFailure::BypassesAcls) => (
+            Obstacle::Source(SourceFailure::Bypass(bypass)) => (
                 Kind::SourceDenies,
-                "instances that connect through the target cannot consume or commit, because only the source has ACLs for the group".to_owned(),
-                BypassesAcls::FIX,
+                format!("instances that connect through the target cannot consume or commit, because {}", bypass.cause()),
+                bypass.fix(),
             ),
             Obstacle::MemberlessCommit(client) => (
                 Kind::MemberlessCommit,

@@ -389,7 +389,9 @@ fn fix_of_rejection(link: &Link, topic: &str, error: ResponseError, requests: &[
         ResponseError::TopicAuthorizationFailed
         | ResponseError::ClusterAuthorizationFailed
         | ResponseError::TransactionalIdAuthorizationFailed => {
-            "grant the client and the broker what `towpath plan permissions` prints".to_owned()
+            "grant the client and the broker what `towpath plan permissions` prints; if they have that, follow the fix in the \
+             broker's log"
+                .to_owned()
         }
         _ => "correct the records or the topic's configs".to_owned(),
     }

@@ -1,15 +1,20 @@
 //! No client gets a permission through Towpath that the source denies it.
 
-use serde_json::json;
+use std::path::Path;
+
+use serde_json::{Value, json};
 use towpath_plans::Side;
 use towpath_plans::acls::ResourceType;
 use towpath_plans::alarms::AlarmKind;
 use towpath_plans::transition::MoveKind;
+use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use super::Brokers;
-use super::estate::{Acl, FAMILY, LIMIT, TOPIC, producer_at_source};
+use super::estate::{
+    Acl, Cluster, FAMILY, LIMIT, TOPIC, bundled, forwarding_to, partition, producer_at_source,
+};
 use super::migration::Command;
 use crate::discovery::commands::add_acls;
 
@@ -41,11 +46,7 @@ async fn a_broker_without_an_authorizer_forwards_no_write_to_a_source_with_acls(
 async fn a_broker_that_has_lost_its_authorizer_accepts_no_write_that_is_written_back() {
     let (brokers, estate) = Brokers::start(json!({ "authorizer": "none" })).await;
     let folder = brokers.folder.path();
-    let written_back = NewTopic::new(TOPIC, 1)
-        .with_config("towpath.mirror.link", FAMILY)
-        .with_config("towpath.mirror.source.cluster.id", estate.source.admin.cluster_id())
-        .with_config("towpath.mirror.state", "written-back");
-    create_topic(&estate.target.admin, written_back).await.unwrap();
+    create_topic(&estate.target.admin, written_back_to(&estate.source)).await.unwrap();
     let denied = wait::until("the broker to reach the source", LIMIT, async || {
         Ok(estate.produce_as("ranker", folder, Side::Target).await.err())
     });
@@ -84,4 +85,41 @@ async fn the_bundled_broker_enforces_a_copied_deny_acl_for_a_subnet() {
     estate.produce_as_shop(brokers.folder.path(), Side::Target).await.unwrap();
     estate.produce_as("worker", brokers.folder.path(), Side::Target).await.unwrap_err();
     brokers.stop(estate).await;
+}
+
+/// Starts two brokers of which the target has no authorizer, and waits until it rejects an anonymous producer.
+async fn rejection_of_anonymous_producer(source: Value, forwarding: fn(&Path, &Cluster) -> Value) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let (at_source, source) = bundled(folder.path(), "source", source).await;
+    let mut settings = forwarding(folder.path(), &source);
+    settings["authorizer"] = json!("none");
+    let (at_target, target) = bundled(folder.path(), "target", settings).await;
+    create_topic(&target.admin, written_back_to(&source)).await.unwrap();
+    let rejected = wait::until("the broker to reach the source", LIMIT, async || {
+        Ok(produce(&target.admin, &partition(), 1).await.err())
+    });
+    let rejected = rejected.await.unwrap();
+    at_target.stop().await;
+    at_source.stop().await;
+    format!("{rejected:#}")
+}
+
+fn written_back_to(source: &Cluster) -> NewTopic {
+    NewTopic::new(TOPIC, 1)
+        .with_config("towpath.mirror.link", FAMILY)
+        .with_config("towpath.mirror.source.cluster.id", source.admin.cluster_id())
+        .with_config("towpath.mirror.state", "written-back")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_anonymous_client_cannot_write_to_a_source_that_requires_a_login() {
+    let rejected = rejection_of_anonymous_producer(json!({ "authorizer": "none" }), forwarding_to).await;
+    assert!(rejected.contains("the source requires a login"), "{rejected}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_without_a_login_forwards_no_write_to_a_source_that_hides_its_acls() {
+    let without_login = |_: &Path, source: &Cluster| json!({ "sources": { "legacy": { "bootstrap": source.admin.config().bootstrap[0] } } });
+    let rejected = rejection_of_anonymous_producer(json!({ "super_users": [] }), without_login).await;
+    assert!(rejected.contains("the source has ACLs"), "{rejected}");
 }
