@@ -6,7 +6,7 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 };
 use kafka_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
-use super::replication_factor;
+use super::replication_factor::{self, Listed};
 use super::routing::Routing;
 use super::topics::topic_name;
 use crate::metadata::{Image, PartitionImage};
@@ -83,7 +83,7 @@ fn page(
             response.topics.push(topic.with_error_code(error.code()));
             continue;
         };
-        let factor = replication_factor::of(found);
+        let factor = replication_factor::for_tools(found);
         let shown: Vec<_> = (first..found.partitions.len())
             .take(remaining)
             .map(|index| describe(routing, index, &found.partitions[index], factor))
@@ -110,7 +110,7 @@ fn describe(
     routing: &Routing,
     index: usize,
     partition: &PartitionImage,
-    factor: usize,
+    factor: Listed,
 ) -> DescribeTopicPartitionsResponsePartition {
     let replicas = routing.listed_replicas(partition, factor);
     DescribeTopicPartitionsResponsePartition::default()

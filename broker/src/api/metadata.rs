@@ -155,7 +155,7 @@ impl View<'_> {
     }
 
     fn known(&self, topic: &TopicImage) -> MetadataResponseTopic {
-        let factor = replication_factor::of(topic);
+        let factor = replication_factor::for_metadata(topic, self.ctx);
         let partitions = topic.partitions.iter().enumerate().map(|(index, partition)| {
             let replicas = self.routing.listed_replicas(partition, factor);
             MetadataResponsePartition::default()

@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
+use super::replication_factor::{self, Listed};
 use crate::metadata::{Image, PartitionImage, TopicImage};
 use crate::server::{ClientContext, Library};
 use crate::shared::Shared;
@@ -124,9 +125,11 @@ impl<'a> Routing<'a> {
             .get(&owner)
     }
 
-    /// The Java consumer follows a preferred read replica only if Metadata lists it as a replica.
-    pub fn read_replica(&self, partition: &PartitionImage, rack: &str) -> Option<i32> {
-        let mut replicas = self.replicas(partition).in_sync.into_iter().map(|node| node.0);
+    /// The front in `rack` to which the client's fetches are redirected.
+    pub fn read_replica(&self, topic: &TopicImage, index: i32, rack: &str) -> Option<i32> {
+        let partition = topic.partitions.get(usize::try_from(index).ok()?)?;
+        let listed = self.replicas_within(partition, replication_factor::for_redirect(topic, self.client));
+        let mut replicas = listed.in_sync.into_iter().map(|node| node.0);
         replicas.find(|node_id| {
             placement::zone_of(self.image, *node_id) == Some(rack)
                 && self.image.is_up(*node_id)
@@ -158,12 +161,27 @@ impl<'a> Routing<'a> {
         Replicas { error_code, leader, all, in_sync, offline }
     }
 
-    /// As [`Routing::replicas`], with at least `factor` replicas unless the partition is pinned. The additional
-    /// ones are the brokers that follow the owner. A cluster with too few brokers repeats the leader.
-    pub fn listed_replicas(&self, partition: &PartitionImage, factor: usize) -> Replicas {
+    /// As [`Routing::replicas`], without the fronts beyond an exact factor. The owner and the leader always stay.
+    fn replicas_within(&self, partition: &PartitionImage, listed: Listed) -> Replicas {
         let mut replicas = self.replicas(partition);
-        let is_pinned = partition.placement.as_ref().is_some_and(|placement| !placement.pinned.is_empty());
-        if is_pinned || replicas.all.len() >= factor {
+        if let Listed::Exactly(factor) = listed
+            && !is_pinned(partition)
+        {
+            let with_leader =
+                replicas.all.iter().position(|node| *node == replicas.leader).map_or(1, |at| at + 1);
+            replicas.all.truncate(factor.max(with_leader));
+            replicas.in_sync.retain(|node| replicas.all.contains(node));
+            replicas.offline.retain(|node| replicas.all.contains(node));
+        }
+        replicas
+    }
+
+    /// As [`Routing::replicas`], with the topic's number of replicas unless the partition is pinned. The additional
+    /// ones are the brokers that follow the owner. A cluster with too few brokers repeats the leader.
+    pub fn listed_replicas(&self, partition: &PartitionImage, listed: Listed) -> Replicas {
+        let mut replicas = self.replicas_within(partition, listed);
+        let (Listed::AtLeast(factor) | Listed::Exactly(factor)) = listed;
+        if is_pinned(partition) || replicas.all.len() >= factor {
             return replicas;
         }
         let owner = self.owner(partition);
@@ -190,4 +208,8 @@ impl<'a> Routing<'a> {
         let is_frozen = error_code == NotLeaderOrFollower.code() && node.id.0 == self.broker.config.node_id;
         (!is_frozen).then_some(Leader { node, epoch: partition.leader_epoch })
     }
+}
+
+fn is_pinned(partition: &PartitionImage) -> bool {
+    partition.placement.as_ref().is_some_and(|placement| !placement.pinned.is_empty())
 }

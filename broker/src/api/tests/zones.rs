@@ -8,7 +8,10 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, FetchRequest};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, ApiVersionsRequest, BrokerId, DescribeTopicPartitionsRequest,
+    FetchRequest, MetadataRequest,
+};
 use tokio::time::timeout;
 use towpath_env::Env;
 use towpath_wire::batch::views;
@@ -21,7 +24,7 @@ use super::*;
 use crate::BrokerConfig;
 use crate::broker::tests::PATIENCE;
 use crate::inspect::Stored;
-use crate::metadata::entry::{Entry, PartitionsAdded};
+use crate::metadata::entry::{ConfigResource, ConfigsAltered, Entry, PartitionsAdded};
 use crate::partition::{Marker, Origin, Outcome, Partition, ProducerEpoch};
 use crate::zones::message::{self, Request};
 use crate::zones::staging;
@@ -51,15 +54,7 @@ impl Zoned {
 
     async fn with_wal_store(url: &str) -> Zoned {
         let folder = tempfile::tempdir().unwrap();
-        let start = async |node_id: i32, rack: &str| {
-            let path = folder.path().display();
-            let yaml = format!(
-                "{{ node_id: {node_id}, rack: {rack}, listen: '127.0.0.1:0', wal: object, data: '{path}/{node_id}',
-                  store: 'file://{path}/store', wal_store: {url}, authorizer: acls, super_users: ['User:ANONYMOUS', 'User:shop'],
-                  cluster: {{ broker_principals: ['User:ANONYMOUS'], balance: false, failure_timeout_ms: 60000 }} }}"
-            );
-            Broker::start(serde_saphyr::from_str::<BrokerConfig>(&yaml).unwrap(), Env::real()).await.unwrap()
-        };
+        let start = |node_id, rack| Zoned::start_broker(&folder, url, node_id, rack);
         let (owner, front) = (start(1, "a").await, start(2, "b").await);
         create(&mut RawClient::connect(&front).await, "orders", 2).await;
         until(|| {
@@ -68,6 +63,16 @@ impl Zoned {
         .await;
         let topic_id = front.shared.metadata.image().topic("orders").unwrap().id;
         Zoned { partition: owner.shared.partitions.get(topic_id, 0).unwrap(), owner, front, folder }
+    }
+
+    async fn start_broker(folder: &TempDir, url: &str, node_id: i32, rack: &str) -> Broker {
+        let path = folder.path().display();
+        let yaml = format!(
+                "{{ node_id: {node_id}, rack: {rack}, listen: '127.0.0.1:0', wal: object, data: '{path}/{node_id}',
+                  store: 'file://{path}/store', wal_store: {url}, authorizer: acls, super_users: ['User:ANONYMOUS', 'User:shop'],
+                  cluster: {{ broker_principals: ['User:ANONYMOUS'], balance: false, failure_timeout_ms: 60000 }} }}"
+            );
+        Broker::start(serde_saphyr::from_str::<BrokerConfig>(&yaml).unwrap(), Env::real()).await.unwrap()
     }
 
     async fn client(&self, client_id: &str) -> Client {
@@ -304,10 +309,38 @@ async fn a_changed_replication_factor_pins_nothing_and_applies_to_added_partitio
     let added = Entry::PartitionsAdded(PartitionsAdded { topic_id, total: 3 });
     let image = zoned.owner.shared.metadata.propose(added).await.unwrap();
     assert!((0..3).all(|index| image.placement((topic_id, index)).unwrap().pinned.is_empty()));
-    let request = kafka_protocol::messages::MetadataRequest::default().with_topics(None);
+    let request = MetadataRequest::default().with_topics(None);
     let listed = client.call(9, &request).await.unwrap().topics.pop().unwrap().partitions;
     assert_eq!(
         Vec::from_iter(listed.iter().map(|it| (it.replica_nodes.len(), it.isr_nodes.len()))),
         [(3, 3); 3]
     );
+}
+
+#[tokio::test]
+async fn a_factor_below_the_number_of_zones_reads_back_and_no_consumer_is_redirected_beyond_its_metadata() {
+    let zoned = Zoned::start().await;
+    let _third = Zoned::start_broker(&zoned.folder, "null", 3, "c").await;
+    until(|| zoned.owner.shared.cluster.as_ref().unwrap().connects(3, 1)).await;
+    let set = crate::api::replication_factor::as_config(2);
+    let resource = ConfigResource::Topic("orders".to_owned());
+    let altered = ConfigsAltered { resource, set, removed: Vec::new() };
+    zoned.owner.shared.metadata.propose(Entry::ConfigsAltered(altered)).await.unwrap();
+    for (software, replicas, read_replica) in
+        [("sarama", 2, -1), ("librdkafka", 2, 3), ("apache-kafka-java", 3, 3)]
+    {
+        let mut client = RawClient::connect(&zoned.owner).await;
+        let versions = ApiVersionsRequest::default().with_client_software_name(software.into());
+        client.call(3, &versions.with_client_software_version("1".into())).await.unwrap();
+        let listed =
+            client.call(9, &MetadataRequest::default().with_topics(None)).await.unwrap().topics.remove(0);
+        assert_eq!(
+            (listed.partitions[0].replica_nodes.len(), listed.partitions[0].isr_nodes.len()),
+            (replicas, replicas)
+        );
+        let fetched = client.call(12, &request(&[wanted(0, 0)]).with_rack_id("c".into())).await.unwrap();
+        assert_eq!(fetched.responses[0].partitions[0].preferred_read_replica.0, read_replica, "{software}");
+        let described = client.call(0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
+        assert_eq!(described.topics[0].partitions[0].replica_nodes.len(), 2);
+    }
 }

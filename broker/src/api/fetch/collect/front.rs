@@ -71,7 +71,7 @@ impl Collector<'_> {
             let (offsets, (topic_id, index)) = (partition.offsets(), partition.id());
             if (offsets.log_start..=offsets.high_watermark).contains(&slot.next)
                 && let Some(front) =
-                    image.partition(topic_id, index).and_then(|found| routing.read_replica(found, rack))
+                    image.topic_by_id(topic_id).and_then(|topic| routing.read_replica(topic, index, rack))
             {
                 slot.is_readable(&partition, self.limits.isolation);
                 (slot.fetched.read_replica, slot.partition) = (Some(front), None);
