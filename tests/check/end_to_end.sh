@@ -120,5 +120,5 @@ run_connect() { check_needing java mvn micromamba python3-venv -- "real connecto
 run_jobs() { check_needing java mvn python3-venv -- "Spark and Flink jobs between Kafka clusters" tests/jobs/run; }
 run_soak() { check_needing openssl python3-venv -- "a short soak of an estate" tests/soak/run --families 2 --minutes 3; }
 run_deployments() {
-    check_needing helm docker-compose ip openssl python3-venv unshare -- deployments tests/deployments/run "$programs"
+    check_needing helm jq docker-compose ip openssl python3-venv unshare -- deployments tests/deployments/run "$programs"
 }

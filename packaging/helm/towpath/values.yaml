@@ -2,11 +2,13 @@
 
 # Required: the image of the same release in your registry, with its tag.
 image: ""
+imagePullPolicy: ""
 imagePullSecrets: []
 # Required: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
 store: ""
-# Optional: a faster bucket for the brokers' write-ahead logs; see docs/guides/broker-storage.md#latency-and-cost.
-walStore: ""
+# Optional: a faster bucket for the brokers' write-ahead logs; see docs/guides/broker-storage.md#latency-and-cost. For buckets
+# that are in one zone, as on S3 Express, map each of brokers.zones to its bucket. Each zone's brokers then use the next zone's.
+walStore:
 # Required: an existing Secret with admin.password, broker.password, towpath.password, operator.token, approver.token and
 # signing.key. It is mounted at /run/secrets/towpath, so it can also hold the credentials of the sources.
 secret: ""
@@ -17,9 +19,40 @@ tlsSecret: ""
 
 # The credentials of the store come from the service account or from the environment.
 serviceAccountName: default
+serviceAccount:
+  # Creates that account, which is named after the release unless you name it.
+  create: false
+  annotations: {}
 env: []
 envFrom: []
 clusterDomain: cluster.local
+
+# These apply to all pods. The sections brokers, backup, linker, linker.workers and rollout can override each of them: a mapping
+# is merged, and a list is replaced.
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+podSecurityContext: {}
+securityContext: {}
+# Likewise, but workers and the rollout do not inherit these, because most of them can give access to the store.
+podLabels: {}
+podAnnotations: {}
+extraVolumes: []
+extraVolumeMounts: []
+# Replaces the chart's own spread over nodes and zones.
+topologySpreadConstraints: []
+
+networkPolicy:
+  # Lets only the release's own pods reach the brokers' port for peers. Each list below has the `from` of a rule; an empty one
+  # allows every source.
+  enabled: false
+  # Port 9092.
+  clients: []
+  # Port 9094.
+  external: []
+  # The API and the console on port 8088, and the brokers' metrics on port 9644.
+  operators: []
 
 # The clusters to migrate from, by name, each with `bootstrap` and optionally `security`.
 sources: {}
@@ -44,10 +77,15 @@ backup:
   schedule: "0 * * * *"
   # For example 90d. If empty, the destination keeps its period, which is 7d at first.
   keep: ""
+  # Another account than that of the brokers, so that they cannot delete the backups. It also needs the main store.
+  serviceAccountName: ""
   # Added to `env`. TOWPATH_BACKUP_NAME overrides the variable NAME for the destination.
   env: []
   resources:
     requests: { cpu: 500m, memory: 1Gi }
+
+# With several zones, one pod replaces the outdated brokers.
+rollout: {}
 
 # A listener for clients outside Kubernetes, with one Service for each broker and one for bootstrapping. It needs tlsSecret.
 external:
@@ -67,7 +105,10 @@ linker:
   replicas: 2
   resources:
     requests: { cpu: "1", memory: 1Gi }
-  # Kubernetes rejects a later change. To enlarge the volumes, edit their PersistentVolumeClaims.
+  # Protects the standby from a drain while it takes over. No drain can evict a pod while none of them is ready.
+  podDisruptionBudget: true
+  # For caches. Kubernetes rejects a later change; to enlarge the volumes, edit their PersistentVolumeClaims. EKS has no default
+  # StorageClass, so set storageClassName there, or set this value to null for the node's own disk.
   volume:
     accessModes: [ReadWriteOnce]
     resources:

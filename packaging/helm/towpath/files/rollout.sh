@@ -17,6 +17,8 @@ api() {
 # shellcheck disable=SC2016
 decide='
 def ready: any(.status.conditions[]?; .type == "Ready" and .status == "True") and .metadata.deletionTimestamp == null;
+def unscheduled: .spec.nodeName == null;
+def long_unready: any(.status.conditions[]?; .type == "Ready" and (.lastTransitionTime // "" | try fromdate catch now) < now - 120);
 def evict: .metadata | {
     state: "replacing \(.name)",
     eviction: { apiVersion: "policy/v1", kind: "Eviction", metadata: { name }, deleteOptions: { preconditions: { uid } } }
@@ -30,6 +32,8 @@ def evict: .metadata | {
   # A pod of a failed upgrade never becomes ready, and must not block the rollback. But while no updated pod works, an old
   # pod that has missed a few probes is better than its replacement.
   elif $broken != [] and ($updated == [] or any($updated[]; ready)) then $broken[0] | evict
+  # A pod in a failed zone has no node, and says nothing about the update, which may be the fix for the other brokers.
+  elif any($broken[]; long_unready) and all($updated[]; unscheduled) then first($broken[] | select(long_unready)) | evict
   elif any($pods[]; ready | not) then { state: "waiting for \([$pods[] | select(ready | not).metadata.name] | join(", "))" }
   elif ($pods | length) != ([$sets[].spec.replicas] | add) or any($sets[]; .status.availableReplicas != .spec.replicas)
     then { state: "waiting until all brokers are available" }

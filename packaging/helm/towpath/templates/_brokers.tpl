@@ -17,6 +17,33 @@
 {{- end }}
 {{- end }}
 
+{{/*
+Takes `root` and `zone`. A broker that fails together with its WAL store cannot be taken over. So if each zone has a store,
+the brokers of a zone use that of the next one.
+*/}}
+{{- define "towpath.walStoreOf" -}}
+{{- $stores := .root.Values.walStore }}
+{{- if and $stores (kindIs "map" $stores) }}
+{{- if or (not .zone) (lt (len $stores) 2) }}
+{{- fail "each broker needs a WAL store in another zone; fix: set brokers.zones, and give walStore at least two zones" }}
+{{- end }}
+{{- $zones := keys $stores | sortAlpha }}
+{{- $next := first $zones }}
+{{- range reverse $zones }}
+{{- if not (has . $.root.Values.brokers.zones) }}
+{{- fail (printf "walStore has the unknown zone %s; fix: use the names in brokers.zones, and not the zone IDs" .) }}
+{{- end }}
+{{- if not (regexMatch "^(s3|gs|az)://." (toString (get $stores .))) }}
+{{- fail (printf "all broker pods need the WAL store of %s; fix: set it to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" .) }}
+{{- end }}
+{{- if gt . $.zone }}
+{{- $next = . }}
+{{- end }}
+{{- end }}
+{{- get $stores $next }}
+{{- end }}
+{{- end }}
+
 {{/* The section `external` with its defaults, which `helm upgrade --reuse-values` does not take from values.yaml. */}}
 {{- define "towpath.external" -}}
 {{- $external := mergeOverwrite (dict "type" "LoadBalancer" "port" 9094) (.Values.external | default dict) }}

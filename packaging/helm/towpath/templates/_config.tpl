@@ -38,8 +38,8 @@ tls: { ca: /run/secrets/tls/ca.crt }
 {{- define "towpath.brokerConfig" -}}
 store: {{ quote .Values.store }}
 wal: object
-{{- with .Values.walStore }}
-wal_store: {{ quote . }}
+{{- if and .Values.walStore (kindIs "string" .Values.walStore) }}
+wal_store: {{ quote .Values.walStore }}
 {{- end }}
 data: /var/lib/towpath/broker
 http: 0.0.0.0:9644

@@ -1,4 +1,4 @@
-{{/* What the pods of the brokers and of the linking service have in common. */}}
+{{/* What the pods of all workloads have in common. */}}
 
 {{- define "towpath.labels" -}}
 app.kubernetes.io/name: towpath
@@ -14,14 +14,65 @@ app.kubernetes.io/component: {{ .component }}
 {{- . }}
 {{- end }}
 
-{{- define "towpath.securityAndSpread" -}}
-securityContext:
-  runAsNonRoot: true
-  seccompProfile: { type: RuntimeDefault }
-  {{- /* OpenShift assigns a group from the namespace's range, and rejects any other. */}}
-  {{- if not (.root.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
-  fsGroup: 10001
-  {{- end }}
+{{/*
+The usual settings of a workload's pods. Takes `root`, `component` and `own`, which is the workload's section. That section
+overrides the top level, but workers and the rollout inherit only where they run, because the rest can give access to the store.
+*/}}
+{{- define "towpath.podSettings" -}}
+{{- $placement := list "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+{{- $all := concat $placement (list "podLabels" "podAnnotations" "topologySpreadConstraints" "podSecurityContext" "securityContext" "extraVolumes" "extraVolumeMounts") }}
+{{- $usesStore := not (regexMatch "^(worker|rollout)" .component) }}
+{{- $settings := dict }}
+{{- range $key := $all }}
+{{- if and (get $.root.Values $key) (or $usesStore (has $key $placement) (hasSuffix "ecurityContext" $key)) }}
+{{- $_ := set $settings $key (get $.root.Values $key | deepCopy) }}
+{{- end }}
+{{- with get ($.own | default dict) $key }}
+{{- $_ := mergeOverwrite $settings (dict $key .) }}
+{{- end }}
+{{- end }}
+{{- toJson $settings }}
+{{- end }}
+
+{{/* Also takes the chart's own further `labels` and `annotations`, which the user cannot replace. */}}
+{{- define "towpath.podMetadata" -}}
+{{- $settings := include "towpath.podSettings" . | fromJson }}
+{{- $labels := dict }}
+{{- range $name, $value := merge (include "towpath.labels" . | fromYaml) (.labels | default dict) ($settings.podLabels | default dict) }}
+{{- $_ := set $labels $name (toString $value) }}
+{{- end -}}
+labels: {{ toJson $labels }}
+{{- $annotations := dict }}
+{{- range $name, $value := merge dict (.annotations | default dict) ($settings.podAnnotations | default dict) }}
+{{- $_ := set $annotations $name (toString $value) }}
+{{- end }}
+{{- with $annotations }}
+annotations: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Where and as whom the pods run. Also takes the `zone` of brokers. */}}
+{{- define "towpath.placement" -}}
+{{- $settings := include "towpath.podSettings" . | fromJson }}
+{{- $context := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- /* OpenShift assigns a group from the namespace's range, and rejects any other. */}}
+{{- if not (.root.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
+{{- $_ := set $context "fsGroup" 10001 }}
+{{- end -}}
+imagePullSecrets: {{ toJson .root.Values.imagePullSecrets }}
+enableServiceLinks: false
+securityContext: {{- mergeOverwrite $context ($settings.podSecurityContext | default dict) | toYaml | nindent 2 }}
+{{- $nodes := $settings.nodeSelector | default dict }}
+{{- with .zone }}
+{{- $_ := set $nodes "topology.kubernetes.io/zone" . }}
+{{- end }}
+{{- with $nodes }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- range $key, $value := pick $settings "tolerations" "affinity" "priorityClassName" "topologySpreadConstraints" }}
+{{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- if not $settings.topologySpreadConstraints }}
 topologySpreadConstraints:
   - maxSkew: 1
     topologyKey: kubernetes.io/hostname
@@ -36,6 +87,26 @@ topologySpreadConstraints:
     labelSelector:
       matchLabels: {{- include "towpath.labels" . | nindent 8 }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* These two continue a list. */}}
+{{- define "towpath.extraVolumes" -}}
+{{- range (include "towpath.podSettings" . | fromJson).extraVolumes }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{- define "towpath.extraVolumeMounts" -}}
+{{- range (include "towpath.podSettings" . | fromJson).extraVolumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The service account that gives a workload access to the store. */}}
+{{- define "towpath.serviceAccountName" -}}
+{{- $created := and (dig "create" false (.root.Values.serviceAccount | default dict)) (eq .root.Values.serviceAccountName "default") }}
+{{- get (.own | default dict) "serviceAccountName" | default ($created | ternary .root.Release.Name .root.Values.serviceAccountName) }}
 {{- end }}
 
 {{/*
@@ -73,11 +144,9 @@ The main Secret, without the keys of other components. The Secret can have furth
 {{/* Ends with the list of volumes, so that a pod can append to it. */}}
 {{- define "towpath.pod" -}}
 {{- $values := .root.Values -}}
-serviceAccountName: {{ $values.serviceAccountName }}
-imagePullSecrets: {{ toJson $values.imagePullSecrets }}
-enableServiceLinks: false
+serviceAccountName: {{ include "towpath.serviceAccountName" . }}
 terminationGracePeriodSeconds: 480
-{{ include "towpath.securityAndSpread" . }}
+{{ include "towpath.placement" . }}
 volumes:
   - name: config
     configMap: { name: {{ .root.Release.Name }}-{{ .component }} }
@@ -87,24 +156,30 @@ volumes:
     secret: { secretName: {{ . }}, defaultMode: 0440 }
   {{- end }}
   - { name: tmp, emptyDir: {} }
+  {{- include "towpath.extraVolumes" . | indent 2 }}
 {{- end }}
 
 {{- define "towpath.image" -}}
-image: {{ required "no image is published; fix: push the release's image to your registry, and set image" .Values.image | quote }}
-securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) -}}
+image: {{ required "no image is published; fix: push the release's image to your registry, and set image" .root.Values.image | quote }}
+{{- with .root.Values.imagePullPolicy }}
+imagePullPolicy: {{ . }}
+{{- end }}
+securityContext: {{ (include "towpath.podSettings" . | fromJson).securityContext | default dict | mergeOverwrite $context | toJson }}
 {{- end }}
 
 {{- define "towpath.container" -}}
 {{ include "towpath.image" . }}
-envFrom: {{ toJson .Values.envFrom }}
+envFrom: {{ toJson .root.Values.envFrom }}
 volumeMounts:
   - { name: config, mountPath: /etc/towpath, readOnly: true }
   - { name: secrets, mountPath: /run/secrets/towpath, readOnly: true }
-  {{- if .Values.tlsSecret }}
+  {{- if .root.Values.tlsSecret }}
   - { name: tls, mountPath: /run/secrets/tls, readOnly: true }
   {{- end }}
   - { name: data, mountPath: /var/lib/towpath }
   - { name: tmp, mountPath: /tmp }
+  {{- include "towpath.extraVolumeMounts" . | indent 2 }}
 {{- end }}
 
 {{/* Takes the scheme. */}}

@@ -1,10 +1,11 @@
 {{/* The workers of one linking service. Takes `root`, `linker` (its component), `workers` and `clusters`. */}}
 {{- define "towpath.workers" -}}
 {{- $values := .root.Values }}
-{{- $part := dict "root" .root "component" (printf "worker%s" (trimPrefix "linker" .linker)) }}
+{{- $part := dict "root" .root "component" (printf "worker%s" (trimPrefix "linker" .linker)) "own" .workers }}
 {{- $name := printf "%s-%s" .root.Release.Name $part.component }}
 {{- $labels := include "towpath.labels" $part }}
-{{- $config := toPrettyJson (dict "clusters" .clusters) -}}
+{{- $config := toPrettyJson (dict "clusters" .clusters) }}
+{{- $_ := set $part "annotations" (dict "checksum/config" (sha256sum $config)) -}}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -31,14 +32,10 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
-      annotations: { checksum/config: {{ sha256sum $config | quote }} }
+    metadata: {{- include "towpath.podMetadata" $part | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
-      imagePullSecrets: {{ toJson $values.imagePullSecrets }}
-      enableServiceLinks: false
-      {{- include "towpath.securityAndSpread" $part | nindent 6 }}
+      {{- include "towpath.placement" $part | nindent 6 }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
@@ -54,6 +51,7 @@ spec:
             secretName: {{ required "workers send their token only over TLS; fix: set tlsSecret" $values.tlsSecret }}
             items: [{ key: ca.crt, path: ca.crt }]
         - { name: tmp, emptyDir: {} }
+        {{- include "towpath.extraVolumes" $part | indent 8 }}
       containers:
         - name: worker
           args:
@@ -64,10 +62,11 @@ spec:
             - --token=file:/run/secrets/towpath/worker.token
           env: {{ toJson .workers.env }}
           resources: {{ toJson .workers.resources }}
-          {{- include "towpath.image" .root | nindent 10 }}
+          {{- include "towpath.image" $part | nindent 10 }}
           volumeMounts:
             - { name: config, mountPath: /etc/towpath, readOnly: true }
             - { name: secrets, mountPath: /run/secrets/towpath, readOnly: true }
             - { name: tls, mountPath: /run/secrets/tls, readOnly: true }
             - { name: tmp, mountPath: /tmp }
+            {{- include "towpath.extraVolumeMounts" $part | indent 12 }}
 {{- end }}

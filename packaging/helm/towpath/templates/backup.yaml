@@ -4,7 +4,8 @@
 {{- if not (regexMatch "^(s3|gs|az)://." $backup.to) }}
 {{- fail "a backup in a folder would be lost with its pod; fix: set backup.to to s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX" }}
 {{- end }}
-{{- $labels := include "towpath.labels" (dict "root" . "component" "backup") }}
+{{- $part := dict "root" . "component" "backup" "own" $backup }}
+{{- $labels := include "towpath.labels" $part }}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -18,19 +19,17 @@ spec:
     spec:
       backoffLimit: 2
       template:
-        metadata:
-          labels: {{- $labels | nindent 12 }}
+        metadata: {{- include "towpath.podMetadata" $part | nindent 10 }}
         spec:
           restartPolicy: Never
-          serviceAccountName: {{ .Values.serviceAccountName }}
-          imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-          enableServiceLinks: false
-          {{- include "towpath.securityAndSpread" (dict "root" . "component" "backup") | nindent 10 }}
+          serviceAccountName: {{ include "towpath.serviceAccountName" $part }}
+          {{- include "towpath.placement" $part | nindent 10 }}
           # The environment can name a file of this Secret as a store's credentials.
-          volumes: {{- include "towpath.secrets" (dict "root" . "component" "backup") | nindent 12 }}
+          volumes: {{- include "towpath.secrets" $part | nindent 12 }}
+            {{- include "towpath.extraVolumes" $part | indent 12 }}
           containers:
             - name: backup
-              {{- include "towpath.image" . | nindent 14 }}
+              {{- include "towpath.image" $part | nindent 14 }}
               args:
                 - broker
                 - backup
@@ -44,4 +43,5 @@ spec:
               resources: {{ $backup.resources | default dict | toJson }}
               volumeMounts:
                 - { name: secrets, mountPath: /run/secrets/towpath, readOnly: true }
+                {{- include "towpath.extraVolumeMounts" $part | indent 16 }}
 {{- end }}

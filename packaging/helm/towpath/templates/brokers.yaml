@@ -1,4 +1,4 @@
-{{- $part := dict "root" . "component" "broker" }}
+{{- $part := dict "root" . "component" "broker" "own" .Values.brokers }}
 {{- $labels := include "towpath.labels" $part }}
 {{- $config := mergeOverwrite (include "towpath.brokerConfig" . | fromYaml) .Values.brokers.config }}
 {{- include "towpath.checkStores" (dict "root" . "component" "broker" "file" "broker.yaml" "config" $config) }}
@@ -54,6 +54,10 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
 {{- range $index, $zone := .Values.brokers.zones | default (list "") }}
+{{- $checksum := list $config (pick $external "host" "port" "type") | toJson | sha256sum }}
+{{- $_ := set $part "zone" $zone }}
+{{- $_ := set $part "labels" (dict "towpath/zone-index" (toString $index)) }}
+{{- $_ := set $part "annotations" (dict "towpath/config-checksum" $checksum) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -77,23 +81,16 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
       towpath/zone-index: {{ quote $index }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
-        towpath/zone-index: {{ quote $index }}
-      annotations:
-        towpath/config-checksum: {{ list $config (pick $external "host" "port" "type") | toJson | sha256sum | quote }}
+    metadata: {{- include "towpath.podMetadata" $part | nindent 6 }}
     spec:
       {{- include "towpath.pod" $part | nindent 6 }}
         - { name: data, emptyDir: {} }
-      {{- with $zone }}
-      nodeSelector: { topology.kubernetes.io/zone: {{ quote . }} }
-      {{- end }}
       # A new pod has a new address, and a broker receives partitions as soon as it starts. So the broker waits until the
       # old address has expired in DNS caches. minReadySeconds would come too late for that, and a StatefulSet with
       # parallel pod management ignores it in an update (https://github.com/kubernetes/kubernetes/issues/119234).
       initContainers:
         - name: wait-for-dns
-          {{- include "towpath.image" $ | nindent 10 }}
+          {{- include "towpath.image" $part | nindent 10 }}
           command: [sleep, {{ dig "dnsCacheSeconds" 65 $.Values.brokers | quote }}]
           resources: {{ toJson $.Values.brokers.resources }}
       containers:
@@ -105,6 +102,9 @@ spec:
             - --advertise-host=$(POD_NAME).{{ $.Release.Name }}-brokers.{{ include "towpath.domain" $ }}
             {{- with $zone }}
             - --rack={{ . }}
+            {{- end }}
+            {{- with include "towpath.walStoreOf" $part }}
+            - --wal-store={{ . }}
             {{- end }}
           env:
             - name: POD_NAME
@@ -120,6 +120,6 @@ spec:
             - { name: external, containerPort: 9094 }
             {{- end }}
           resources: {{ toJson $.Values.brokers.resources }}
-          {{- include "towpath.container" $ | nindent 10 }}
+          {{- include "towpath.container" $part | nindent 10 }}
           {{- include "towpath.probes" $scheme | nindent 10 }}
 {{- end }}

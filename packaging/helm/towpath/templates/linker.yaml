@@ -5,7 +5,7 @@
 {{- end }}
 {{- $stores := dict }}
 {{- range $component, $linker := $linkers }}
-{{- $part := dict "root" $ "component" $component }}
+{{- $part := dict "root" $ "component" $component "own" $linker }}
 {{- $labels := include "towpath.labels" $part }}
 {{- $config := mergeOverwrite (include "towpath.serviceConfig" $ | fromYaml) $linker.config }}
 {{- $workers := $linker.workers | default dict }}
@@ -37,6 +37,19 @@ spec:
   selector: {{- $labels | nindent 4 }}
   ports:
     - { name: http, port: 8088 }
+{{- if and (gt (int $linker.replicas) 1) (dig "podDisruptionBudget" true $linker) }}
+---
+# A standby is never ready, so a budget cannot count it as the replacement of the active service. This one lets a drain evict
+# the active service, and protects the standby until a pod is ready again.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $.Release.Name }}-{{ $component }}
+spec:
+  minAvailable: 0
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+{{- end }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -55,10 +68,12 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
+    metadata: {{- include "towpath.podMetadata" $part | nindent 6 }}
     spec:
       {{- include "towpath.pod" $part | nindent 6 }}
+        {{- if not $linker.volume }}
+        - { name: data, emptyDir: {} }
+        {{- end }}
       containers:
         - name: linker
           args: [serve, --config=/etc/towpath/service.yaml, --standby]
@@ -66,11 +81,13 @@ spec:
           ports:
             - { name: http, containerPort: 8088 }
           resources: {{ toJson $linker.resources }}
-          {{- include "towpath.container" $ | nindent 10 }}
+          {{- include "towpath.container" $part | nindent 10 }}
           {{- include "towpath.probes" $scheme | nindent 10 }}
+  {{- with $linker.volume }}
   volumeClaimTemplates:
     - metadata: { name: data }
-      spec: {{ toJson $linker.volume }}
+      spec: {{ toJson . }}
+  {{- end }}
 {{- if gt (int $workers.replicas) 0 }}
 {{ include "towpath.workers" (dict "root" $ "linker" $component "workers" $workers "clusters" $config.clusters) }}
 {{- end }}

@@ -1,6 +1,7 @@
 {{- if include "towpath.hasSeveralZones" . }}
 {{- $name := printf "%s-rollout" .Release.Name }}
-{{- $labels := include "towpath.labels" (dict "root" . "component" "rollout") }}
+{{- $part := dict "root" . "component" "rollout" "own" .Values.rollout }}
+{{- $labels := include "towpath.labels" $part }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -36,18 +37,16 @@ spec:
   selector:
     matchLabels: {{- $labels | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
+    metadata: {{- include "towpath.podMetadata" $part | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
-      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-      enableServiceLinks: false
-      securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
+      {{- include "towpath.placement" $part | nindent 6 }}
       volumes:
         - { name: tmp, emptyDir: {} }
+        {{- include "towpath.extraVolumes" $part | indent 8 }}
       containers:
         - name: rollout
-          {{- include "towpath.image" . | nindent 10 }}
+          {{- include "towpath.image" $part | nindent 10 }}
           command:
             - bash
             - -c
@@ -59,4 +58,5 @@ spec:
             limits: { cpu: 500m, memory: 128Mi }
           volumeMounts:
             - { name: tmp, mountPath: /tmp }
+            {{- include "towpath.extraVolumeMounts" $part | indent 12 }}
 {{- end }}
