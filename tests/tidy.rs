@@ -9,13 +9,14 @@ use towpath_tests::cache::repository;
 use towpath_wire::versions::{BROKER_VERSIONS, is_private};
 
 /// Which crates a crate may depend on.
-const DEPENDENCIES: [(&str, &[&str]); 21] = [
+const DEPENDENCIES: [(&str, &[&str]); 22] = [
     ("towpath-acl", &[]),
     ("towpath-commit-metadata", &[]),
     ("towpath-env", &[]),
     ("towpath-http", &["towpath-env"]),
-    ("towpath-wire", &["towpath-acl", "towpath-env"]),
-    ("towpath-shared-log", &["towpath-env"]),
+    ("towpath-credentials", &["towpath-env"]),
+    ("towpath-wire", &["towpath-acl", "towpath-credentials", "towpath-env"]),
+    ("towpath-shared-log", &["towpath-credentials", "towpath-env"]),
     (
         "towpath-broker",
         &[
@@ -83,7 +84,7 @@ const DEPENDENCIES: [(&str, &[&str]); 21] = [
             "towpath-api",
         ],
     ),
-    ("towpath-tables", &["towpath-env", "towpath-plans"]),
+    ("towpath-tables", &["towpath-credentials", "towpath-env", "towpath-plans", "towpath-shared-log"]),
     ("towpath-dashboards", &["towpath-plans"]),
     (
         "towpath-console",

@@ -1,7 +1,8 @@
-//! Object stores for tests: a folder, memory, Azurite, and five servers that speak S3: Ceph, MinIO, Moto,
+//! Object stores for tests: a folder, memory, Azurite, a mock of Google Cloud Storage, and five servers that speak S3: Ceph, MinIO, Moto,
 //! SeaweedFS, and s3rver, which ignores put-if-absent. A server runs on free ports, with a bucket made, until
 //! its [`Store`] is dropped.
 
+pub mod bucket_mock;
 pub mod proxy;
 mod servers;
 
@@ -20,6 +21,7 @@ use object_store::signer::Signer as _;
 use towpath_env::Env;
 use towpath_shared_log::open_store_in;
 
+use bucket_mock::{BucketMock, Rules};
 use proxy::Proxy;
 use servers::Server;
 
@@ -45,6 +47,8 @@ pub enum StoreKind {
     S3rver,
     /// Microsoft's emulator of Azure Blob Storage.
     Azurite,
+    /// A mock of Google Cloud Storage in this process, which allows one change of a name each second.
+    Google,
 }
 
 impl FromStr for StoreKind {
@@ -60,8 +64,11 @@ impl FromStr for StoreKind {
             "ceph" => Ok(StoreKind::Ceph),
             "s3rver" => Ok(StoreKind::S3rver),
             "azurite" => Ok(StoreKind::Azurite),
+            "google" => Ok(StoreKind::Google),
             _ => {
-                bail!("no store {name:?}; fix: file, memory, ceph, minio, moto, seaweedfs, s3rver or azurite")
+                bail!(
+                    "no store {name:?}; fix: file, memory, ceph, minio, moto, seaweedfs, s3rver, azurite or google"
+                )
             }
         }
     }
@@ -79,13 +86,14 @@ impl StoreKind {
             StoreKind::Ceph => "ceph",
             StoreKind::S3rver => "s3rver",
             StoreKind::Azurite => "azurite",
+            StoreKind::Google => "google",
         }
     }
 
     /// The programs that its server needs.
     pub fn needs(self) -> &'static [&'static str] {
         match self {
-            StoreKind::File | StoreKind::Memory => &[],
+            StoreKind::File | StoreKind::Memory | StoreKind::Google => &[],
             StoreKind::Moto | StoreKind::SeaweedFs => &[crate::prerequisites::PYTHON_VENV],
             StoreKind::Minio => &["micromamba"],
             StoreKind::Ceph => &["ceph-mon", "ceph-osd", "radosgw"],
@@ -100,6 +108,7 @@ pub struct Store {
     url: String,
     environment: Vec<(String, String)>,
     server: Option<Server>,
+    _mock: Option<Box<BucketMock>>,
 }
 
 impl Store {
@@ -116,6 +125,11 @@ impl Store {
                 return Ok(Store::without_server(format!("file://{}", place.display())));
             }
             StoreKind::Azurite => return Store::start_azurite(folder).await,
+            StoreKind::Google => {
+                let mock = BucketMock::start(Rules { limits_changes: true, ..Rules::default() })?;
+                let (url, environment) = (format!("gs://{BUCKET}/estate"), mock.google_environment());
+                return Ok(Store { url, environment, server: None, _mock: Some(Box::new(mock)) });
+            }
             StoreKind::Moto => (servers::moto(folder).await?, ("moto", "moto")),
             StoreKind::SeaweedFs => (servers::seaweedfs(folder).await?, servers::KEYS),
             StoreKind::Minio => (servers::minio(folder).await?, servers::KEYS),
@@ -129,7 +143,8 @@ impl Store {
             ("AWS_REGION", "us-east-1".to_owned()),
         ];
         let environment = environment.map(|(name, value)| (name.to_owned(), value)).to_vec();
-        let store = Store { url: format!("s3://{BUCKET}/estate"), environment, server: Some(server) };
+        let store =
+            Store { url: format!("s3://{BUCKET}/estate"), environment, server: Some(server), _mock: None };
         store.make_bucket().await.with_context(|| format!("make the bucket of {}", kind.name()))?;
         Ok(store)
     }
@@ -139,7 +154,8 @@ impl Store {
         let endpoint = format!("http://{}/{account}", server.address());
         let connection = format!("AccountName={account};AccountKey={key};BlobEndpoint={endpoint}");
         let environment = vec![("AZURE_STORAGE_CONNECTION_STRING".to_owned(), connection)];
-        let store = Store { url: format!("az://{BUCKET}/estate"), environment, server: Some(server) };
+        let store =
+            Store { url: format!("az://{BUCKET}/estate"), environment, server: Some(server), _mock: None };
         // Also installs the provider of TLS, without which no HTTP client is made.
         store.open().await?;
         let mut create = HttpRequest::new(HttpRequestBody::empty());
@@ -153,7 +169,7 @@ impl Store {
     }
 
     fn without_server(url: String) -> Store {
-        Store { url, environment: Vec::new(), server: None }
+        Store { url, environment: Vec::new(), server: None, _mock: None }
     }
 
     /// What `--store` takes.

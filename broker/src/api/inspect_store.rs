@@ -1,10 +1,12 @@
 //! InspectStore: the linking service's queries for the scorecard and the erasure check. A private API of
 //! Towpath.
 
+use futures::FutureExt;
+use futures::future::join_all;
 use kafka_protocol::ResponseError;
 use towpath_env::Problem;
 use towpath_shared_log::{
-    check_lifecycle, check_lifecycle_in, locate_store, locate_store_in, wal_store_environment,
+    StoreRole, check_lifecycle, check_lifecycle_in, examine_bucket, is_bucket, locate_store, locate_store_in,
 };
 use towpath_wire::private::{
     InspectStoreRequest, InspectStoreResponse, LinkGroupError, StoreCounters, StoreDescription,
@@ -35,7 +37,8 @@ async fn respond(broker: &Shared, request: InspectStoreRequest) -> Result<Inspec
             let mut wal_stores = Vec::new();
             for url in broker.metadata.image().wal_stores() {
                 // A store that does not respond is listed without a region.
-                let found = locate_store_in(&url, &wal_store_environment(&url)).await.unwrap_or_default();
+                let found =
+                    locate_store_in(&url, &StoreRole::Wal.environment(&url)).await.unwrap_or_default();
                 let (region, encryption) = (found.region, found.encryption);
                 wal_stores.push(StoreDescription {
                     url,
@@ -57,9 +60,24 @@ async fn respond(broker: &Shared, request: InspectStoreRequest) -> Result<Inspec
             let found = check_lifecycle(&broker.store_url).await;
             response.lifecycles.extend(found.map(|lifecycle| serde_json::json!(lifecycle)));
             for url in broker.metadata.image().wal_stores() {
-                let found = check_lifecycle_in(&url, &wal_store_environment(&url)).await;
+                let found = check_lifecycle_in(&url, &StoreRole::Wal.environment(&url)).await;
                 response.lifecycles.extend(found.map(|lifecycle| serde_json::json!(lifecycle)));
             }
+        }
+        InspectStoreRequest::Examine => {
+            let image = broker.metadata.image();
+            let mut wal_stores = image.wal_stores();
+            wal_stores.extend(broker.config.storage().wal_store);
+            let mut stores = vec![(&broker.store_url, StoreRole::Main)];
+            stores.extend(wal_stores.iter().map(|url| (url, StoreRole::Wal)));
+            stores.retain(|(url, _)| is_bucket(url));
+            let checks = stores.into_iter().map(|(url, role)| examine_bucket(url, role, &broker.env).boxed());
+            let checks = Vec::from_iter(checks);
+            response.examined.extend(join_all(checks).await.iter().map(|found| serde_json::json!(found)));
+            // A command records its backup without any broker. If the store fails, that is reported above.
+            let backups = &broker.metadata.refresh().await.unwrap_or(image).backups;
+            let in_use = backups.kept.iter().filter(|(_, kept)| !kept.is_retired).map(|(url, _)| url);
+            response.destinations.extend(in_use.chain(backups.failed.keys()).cloned());
         }
         InspectStoreRequest::Count => {
             let separate = |verb| match storage.wal_store {

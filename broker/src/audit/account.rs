@@ -79,8 +79,7 @@ impl Listing {
             accounts: BTreeMap::new(),
         };
         let mut objects = store.list(None);
-        let failed = |error: object_store::Error| AuditError::Store(error.to_string());
-        while let Some(found) = objects.try_next().await.map_err(failed)? {
+        while let Some(found) = objects.try_next().await? {
             let old = found.last_modified.timestamp_millis() < oldest_ms;
             listing.add(&found, Listed { size_bytes: found.size, old });
         }

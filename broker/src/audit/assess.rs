@@ -40,9 +40,7 @@ pub(super) async fn assess(
 ) -> Result<Assessment, AuditError> {
     let pages = rebuild(segments, env, &image).await?;
     for page in &pages {
-        image
-            .apply(&Entry::IndexUnsealed(page.entry.clone()))
-            .map_err(|error| AuditError::Store(error.to_string()))?;
+        image.apply(&Entry::IndexUnsealed(page.entry.clone())).map_err(AuditError::store)?;
         damaged.extend(&page.placeholders);
     }
     let mut objects = BTreeMap::new();

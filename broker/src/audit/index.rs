@@ -34,7 +34,7 @@ pub(super) async fn unseal_all(segments: &SegmentStore, sealed: &Image) -> Resul
                 (FindingKind::Missing, "this index object is missing".to_owned())
             }
             Err(SegmentError::Damaged { reason, .. }) => (FindingKind::Index, reason),
-            Err(error @ SegmentError::Store { .. }) => return Err(AuditError::Store(error.to_string())),
+            Err(error @ SegmentError::Store { .. }) => return Err(AuditError::store(error)),
         };
         let finding = Finding {
             topic: sealed.topic_by_id(page.partition.0).map(|topic| topic.name.clone()),

@@ -28,6 +28,7 @@ use object_store::{Error as StoreError, ObjectStoreExt};
 use serde::Serialize;
 use thiserror::Error;
 use towpath_env::{Env, Problem};
+use towpath_shared_log::{StoreRole, advice};
 use towpath_wire::private::DamagedOffsets;
 
 use self::account::Listing;
@@ -179,12 +180,25 @@ pub enum AuditError {
     /// There is no cluster.
     NoCluster,
     /// The store failed.
-    Store(String),
+    Store(Problem),
+}
+
+impl AuditError {
+    fn store(cause: impl ToString) -> AuditError {
+        let fix = "check that the store is available and accepts your credentials, then retry";
+        AuditError::Store(Problem::new(cause.to_string(), fix))
+    }
+}
+
+impl From<StoreError> for AuditError {
+    fn from(error: StoreError) -> AuditError {
+        AuditError::Store(advice::problem(&error))
+    }
 }
 
 impl From<SegmentError> for AuditError {
     fn from(error: SegmentError) -> AuditError {
-        AuditError::Store(error.to_string())
+        AuditError::store(error)
     }
 }
 
@@ -197,10 +211,7 @@ impl AuditError {
                 "this store contains no broker metadata",
                 "pass the URL that the broker was started with (--store); in a copy, check the folder `metadata`",
             ),
-            AuditError::Store(why) => Problem::new(
-                format!("the store could not be read: {why}"),
-                "check that the store is available and accepts your credentials, then retry",
-            ),
+            AuditError::Store(problem) => problem.clone().within("the store could not be read"),
         }
     }
 }
@@ -208,10 +219,8 @@ impl AuditError {
 /// Audits the store, and the WAL stores that its metadata names.
 pub async fn audit(store: Arc<dyn ObjectStore>, env: Env, options: Options) -> Result<Audit, AuditError> {
     let mut audit = audit_stores(&Stores::new(store.clone(), open_by_url(), env.clone()), options).await?;
-    let store = Location { url: "the store".to_owned(), store, env };
-    repair::search_store(&store, &mut audit, options)
-        .await
-        .map_err(|problem| AuditError::Store(problem.message))?;
+    let store = Location { url: "the store".to_owned(), role: StoreRole::Main, store, env };
+    repair::search_store(&store, &mut audit, options).await.map_err(AuditError::Store)?;
     Ok(audit)
 }
 
@@ -227,8 +236,7 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     if image.cluster_id.is_empty() {
         return Err(AuditError::NoCluster);
     }
-    let segments =
-        SegmentStore::uncached(&store, &env).map_err(|problem| AuditError::Store(problem.message))?;
+    let segments = SegmentStore::uncached(&store, &env).map_err(AuditError::Store)?;
     let dead = image.dead_bytes();
     let Unsealed { image, suspects: unreadable } = unseal_all(&segments, &image).await?;
     let is_complete = unreadable.is_empty();
@@ -255,12 +263,10 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         // A running broker may have merged, expired or deleted them meanwhile.
         let newer = Metadata::replay(store.clone(), env.clone()).await?;
         if newer.version < image.version {
-            return Err(AuditError::Store("its metadata log became shorter during the audit".to_owned()));
+            return Err(AuditError::store("its metadata log became shorter during the audit"));
         }
         if unreadable.iter().any(|(subject, _)| !subject.is_referred_to(&newer)) {
-            return Err(AuditError::Store(
-                "an index object was replaced before the audit had read it".to_owned(),
-            ));
+            return Err(AuditError::store("an index object was replaced before the audit had read it"));
         }
         let pages = newer.index_pages();
         let newer = unseal_all(&segments, &newer).await?.image;
@@ -342,7 +348,7 @@ async fn is_orphan(store: &Arc<dyn ObjectStore>, newer: &Image, name: &str) -> R
     match store.head(&Path::from(name)).await {
         Ok(_) => Ok(true),
         Err(StoreError::NotFound { .. }) => Ok(false),
-        Err(error) => Err(AuditError::Store(error.to_string())),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -442,7 +448,7 @@ async fn missing(
         match store.head(&Path::from(key.as_str())).await {
             Ok(_) => {}
             Err(StoreError::NotFound { .. }) => suspects.extend(segments::lost(image, *object, held)),
-            Err(error) => return Err(AuditError::Store(error.to_string())),
+            Err(error) => return Err(AuditError::store(error)),
         }
     }
     Ok(suspects)
@@ -468,7 +474,7 @@ async fn snapshots(store: &Arc<dyn ObjectStore>, image: &Image) -> Result<Vec<Su
                 Ok(content) if is_snapshot(&content) => continue,
                 Ok(_) => finding(FindingKind::Snapshot, &key, "is corrupt"),
                 Err(StoreError::NotFound { .. }) => finding(FindingKind::Missing, &key, "is missing"),
-                Err(error) => return Err(AuditError::Store(error.to_string())),
+                Err(error) => return Err(AuditError::store(error)),
             };
             suspects.push((Subject::SnapshotObject(key), found));
         }

@@ -108,7 +108,7 @@ async fn candidates(
 ) -> Result<Vec<SealedRange>, AuditError> {
     let mut objects = Vec::new();
     let mut listed = segments.list("segments");
-    while let Some(found) = listed.try_next().await.map_err(|error| AuditError::Store(error.to_string()))? {
+    while let Some(found) = listed.try_next().await? {
         if let Some(id) = found.location.filename().and_then(|name| name.parse().ok()).map(ObjectId)
             && !image.tombstoned.contains_key(&id)
             && image.objects.get(&id).is_none_or(|row| row.sealed_ranges > 0)

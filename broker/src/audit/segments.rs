@@ -125,7 +125,7 @@ impl Checked<'_> {
     /// A failed request to the store ends the audit: it says nothing about the object.
     fn failed(&self, kind: FindingKind, error: SegmentError) -> Result<Suspect, AuditError> {
         match error {
-            SegmentError::Store { .. } => Err(AuditError::Store(error.to_string())),
+            SegmentError::Store { .. } => Err(AuditError::store(error)),
             SegmentError::Gone { .. } => Ok(self.suspect(FindingKind::Missing, "it is missing".to_owned())),
             SegmentError::Damaged { reason, .. } => Ok(self.suspect(kind, reason)),
         }

@@ -12,23 +12,22 @@ pub(super) async fn check(
     image: &Image,
     listing: &mut Listing,
 ) -> Result<Vec<Finding>, AuditError> {
-    let failed = |problem: towpath_env::Problem| AuditError::Store(problem.message);
     let mut findings = Vec::new();
     for (node_id, wal) in image.wals.iter() {
         if let (Some(url), None) = (&wal.stores.current, wal.sealed_by)
-            && !stores.has_wal(url, wal.wal_id).await.map_err(failed)?
+            && !stores.has_wal(url, wal.wal_id).await.map_err(AuditError::Store)?
         {
             let what = format!("this store does not contain the WAL of broker {node_id}");
             findings.push(Finding::of(FindingKind::Missing, url, what));
         }
     }
     for url in image.wal_stores() {
-        if !stores.is_claimed(&url, image.store_id).await.map_err(failed)? {
+        if !stores.is_claimed(&url, image.store_id).await.map_err(AuditError::Store)? {
             continue;
         }
-        let mut objects = stores.at(Some(&url)).await.map_err(failed)?.list(None);
+        let mut objects = stores.at(Some(&url)).await.map_err(AuditError::Store)?.list(None);
         while let Some(found) =
-            objects.try_next().await.map_err(|error| AuditError::Store(format!("{url}: {error}")))?
+            objects.try_next().await.map_err(|error| AuditError::store(format!("{url}: {error}")))?
         {
             let name = found.location.as_ref();
             let class = match name.split('/').collect::<Vec<_>>()[..] {

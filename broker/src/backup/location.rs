@@ -9,7 +9,7 @@ use object_store::path::Path;
 use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt};
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
-use towpath_shared_log::{CheckedStore, advice};
+use towpath_shared_log::{CheckedStore, StoreRole, advice};
 
 use crate::metadata::Metadata;
 
@@ -19,6 +19,7 @@ const RETRIES: RetryPolicy = RetryPolicy::within(Duration::from_secs(60));
 #[derive(Clone)]
 pub struct Location {
     pub url: String,
+    pub role: StoreRole,
     pub store: Arc<dyn ObjectStore>,
     pub env: Env,
 }
@@ -130,19 +131,20 @@ impl Location {
         F: Future<Output = Result<T, StoreError>>,
     {
         retry(&self.env, RETRIES, || async {
-            send().await.map_err(|error| match error {
-                // Waiting does not help against a full disk or a folder's permissions.
-                StoreError::Generic { .. } if !self.url.starts_with("file:") && !advice::is_full(&error) => {
+            send().await.map_err(|error| {
+                // Waiting does not help against a folder's permissions.
+                if advice::is_transient(&error) && !self.url.starts_with("file:") {
                     Failure::Transient(error)
+                } else {
+                    Failure::Permanent(error)
                 }
-                _ => Failure::Permanent(error),
             })
         })
         .await
     }
 
     fn problem(&self, error: &StoreError) -> Problem {
-        Problem::new(advice::message(error), advice::fix(error)).within(&self.url)
+        self.role.adapt(advice::problem(error)).within(&self.url)
     }
 }
 

@@ -59,7 +59,12 @@ mod tests {
         let env = Env::seeded(0, 0);
         let delayed = |ms| Faults { round_trip: Duration::from_millis(ms), ..Faults::NONE };
         let faulty = FaultyStore::new(Arc::new(InMemory::new()), env.clone(), delayed(200));
-        let store = Location { url: String::new(), store: faulty.clone(), env: env.clone() };
+        let store = Location {
+            url: String::new(),
+            role: towpath_shared_log::StoreRole::Main,
+            store: faulty.clone(),
+            env: env.clone(),
+        };
         let window = AtomicUsize::new(OBJECTS_IN_FLIGHT);
         let window_after = async |round_trip_ms, seconds| {
             faulty.set_faults(delayed(round_trip_ms));

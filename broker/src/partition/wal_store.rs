@@ -25,7 +25,7 @@ const LOST_AFTER_ROUND_TRIPS: u32 = 20;
 /// How often the broker checks that it finds each WAL.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const COLLECT_RETRY: Duration = Duration::from_secs(600);
-const LOST_FIX: &str = "restore the WAL store, or restart the broker with another wal_store or without one";
+const LOST_FIX: &str = "restore the WAL store; until then, the broker continues on the main store";
 
 impl Partitions {
     pub(super) fn start_wal_store_tasks(&self) {
@@ -51,6 +51,7 @@ impl Shared {
         Some(WalStatus {
             store: self.wal_store.clone(),
             is_switch_pending: self.wal_store != self.config.wal_store,
+            lost_store: self.config.lost_wal_store.clone(),
             unreadable: self.unreadable_wals.lock().clone(),
             ..status
         })
@@ -67,8 +68,12 @@ impl Shared {
         };
         let in_others = async {
             let mut stores = wal.stores.clone();
-            while let Some(url) = stores.former.pop_first() {
-                self.collect_in(Some(&url), node_id, epoch).await;
+            for url in &wal.stores.former {
+                if self.may_return_to(node_id, url).await {
+                    continue;
+                }
+                self.collect_in(Some(url), node_id, epoch).await;
+                stores.former.remove(url);
                 // If this fails, the broker's next start repeats the deletion.
                 let entry = WalStoresSet { node_id, epoch, stores: stores.clone() };
                 if self.metadata.propose(Entry::WalStoresSet(entry)).await.is_ok() {
@@ -81,6 +86,20 @@ impl Shared {
             }
         };
         tokio::join!(in_main, in_others);
+    }
+
+    /// The metadata keeps naming such a store, so that the broker's next start does not mistake an empty mount point for
+    /// a new store. The configuration of another broker is unknown.
+    async fn may_return_to(&self, node_id: i32, url: &str) -> bool {
+        if node_id == self.config.node_id {
+            return self
+                .config
+                .wal_store
+                .as_ref()
+                .or(self.config.lost_wal_store.as_ref())
+                .is_some_and(|own| own == url);
+        }
+        self.stores.is_claimed(url, self.metadata.image().store_id).await == Ok(false)
     }
 
     async fn collect_in(&self, url: Option<&str>, node_id: i32, epoch: i64) {
@@ -112,7 +131,12 @@ impl Shared {
     }
 
     fn lose_wal_store(&self, url: &str, request: &'static str, reason: String, waited: Duration) {
-        let last = Some(Box::new(StoreFailure { request, object: url.to_owned(), reason, fix: LOST_FIX }));
+        let last = Some(Box::new(StoreFailure {
+            request,
+            object: url.to_owned(),
+            reason,
+            fix: LOST_FIX.to_owned(),
+        }));
         self.wal.detach(&WalError::Unavailable { waited_ms: waited.as_millis() as u64, last });
     }
 }
@@ -125,7 +149,7 @@ async fn renew_claim(shared: Arc<Shared>, url: String) {
 }
 
 /// Without its WAL store, the broker's memory may be the only copy of acknowledged records, and no other
-/// broker could take over. So the broker stops, which uploads those records to the main store.
+/// broker could take over. So the broker uploads those records, and starts again with its WAL in the main store.
 async fn detach_when_lost(shared: Arc<Shared>, url: String) {
     let Ok(store) = shared.stores.at(Some(&url)).await else { return };
     loop {

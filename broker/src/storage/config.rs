@@ -24,6 +24,9 @@ pub struct StorageConfig {
     /// The URL of a separate store for the object WAL.
     #[serde(skip)]
     pub wal_store: Option<String>,
+    /// The configured WAL store, if it was unusable at the start. `wal_store` is then unset.
+    #[serde(skip)]
+    pub lost_wal_store: Option<String>,
     /// Directory of the disk WAL.
     #[serde(skip)]
     pub wal_directory: PathBuf,
@@ -177,6 +180,7 @@ impl StorageConfig {
             node_id,
             wal: WalKind::Disk,
             wal_store: None,
+            lost_wal_store: None,
             wal_directory: wal_directory.into(),
             wal_file_bytes: 64 * MIB,
             wal_spare_files_max: 4,

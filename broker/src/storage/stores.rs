@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
-use towpath_shared_log::{advice, is_missing_folder, open_store_in, wal_store_environment};
+use towpath_shared_log::{StoreRole, advice, is_missing_folder, open_store_in};
 use uuid::Uuid;
 
 pub(crate) use self::claim::attributes_of;
@@ -54,7 +54,8 @@ pub fn open_by_url() -> OpenWalStore {
             if is_missing_folder(&url).await {
                 return Ok(None);
             }
-            open_store_in(&url, &wal_store_environment(&url)).await.map(Some).map_err(|error| error.problem())
+            let opened = open_store_in(&url, &StoreRole::Wal.environment(&url)).await;
+            opened.map(Some).map_err(|error| StoreRole::Wal.adapt(error.problem()))
         }
         .boxed()
     })
@@ -223,7 +224,7 @@ async fn attempt<T>(
 ) -> Result<T, Failure<Problem>> {
     let problem = match timeout(limit, request).await {
         Ok(Ok(response)) => return Ok(response),
-        Ok(Err(error)) => Problem::new(advice::message(&error), advice::fix(&error)),
+        Ok(Err(error)) => StoreRole::Wal.adapt(advice::problem(&error)),
         Err(_) => {
             Problem::new(format!("no response within {limit:?}"), "check the store and the network to it")
         }

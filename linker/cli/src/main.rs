@@ -417,7 +417,8 @@ fn verb_of(words: &[String]) -> Vec<&str> {
 /// Logs go to stderr; `TOWPATH_LOG` says which (`info` for daemons and `warn` for other verbs by default,
 /// `towpath_broker=debug` for more).
 fn log_to_stderr(daemon: bool) {
-    let usual = if daemon { "info" } else { "warn" };
+    // The store's client logs each retry. On Google Cloud Storage, the probe at a start causes about fifty.
+    let usual = if daemon { "info,object_store::client::retry=warn" } else { "warn" };
     let filter = EnvFilter::try_from_env("TOWPATH_LOG").unwrap_or_else(|_| EnvFilter::new(usual));
     let colours = std::io::stderr().is_terminal() && output::colours_wanted();
     tracing_subscriber::fmt()

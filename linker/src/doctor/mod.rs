@@ -2,9 +2,10 @@
 //! store.
 //!
 //! They need no running service and do not disturb one. They only read the clusters and the probes, and write
-//! only under `probe/` in the store and the warehouses, and to a scratch table in a REST catalog.
+//! only under `probe/` in the stores, the backups and the warehouses, and to a scratch table in a REST catalog.
 
 mod access;
+mod buckets;
 mod clock;
 mod cluster;
 mod freshness;
@@ -19,7 +20,7 @@ mod tables;
 mod wal;
 mod workers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use futures::future::join_all;
@@ -76,10 +77,12 @@ pub async fn examine_config(
     let clusters = join_all(config.clusters.keys().map(|name| cluster::check(&config, name, env)));
     let (clusters, of_store) = tokio::join!(clusters, store::check(&config.store, env));
     let mut connected = BTreeMap::new();
+    let mut destinations = BTreeSet::new();
     for (of_cluster, cluster) in clusters {
         checks.extend(of_cluster);
         if let Some(cluster) = &cluster {
             checks.extend(access::check(cluster).await);
+            checks.extend(buckets::of_brokers(cluster, &mut destinations).await);
             checks.extend(lifecycle::of_brokers(cluster).await);
             checks.extend(wal::check(cluster).await);
         }
@@ -96,6 +99,7 @@ pub async fn examine_config(
     }
     checks.extend(of_store);
     checks.extend(lifecycle::of_service(&config.store).await);
+    checks.extend(buckets::of_backups(destinations, env).await);
     if plans.is_empty() {
         checks.push(service.unknown(
             "permissions",

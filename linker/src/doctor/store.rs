@@ -4,10 +4,10 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use towpath_api::doctor::{Check, CheckResult};
 use towpath_env::Env;
-use towpath_shared_log::{advice, check_mount, open_store, probe};
+use towpath_shared_log::{StoreRole, advice, check_mount, examine_bucket, is_bucket, open_store, probe};
 use url::Url;
 
-use super::{Subject, clock, machine};
+use super::{Subject, buckets, clock, machine};
 
 pub(super) async fn check(url: &str, env: &Env) -> Vec<Check> {
     let subject = Subject("store".to_owned());
@@ -26,20 +26,22 @@ pub(super) async fn check(url: &str, env: &Env) -> Vec<Check> {
             )];
         }
     }
-    let probed = async {
-        let store = open_store(url).await?;
-        probe(&store, env).await.map(|()| store)
+    let mut checks = if is_bucket(url) {
+        buckets::findings(&subject, Box::pin(examine_bucket(url, StoreRole::Main, env)).await)
+    } else {
+        let probed = async { probe(&open_store(url).await?, env).await };
+        vec![match probed.await {
+            Ok(()) => subject.pass("probe", "put-if-absent, range reads, listings and deletes work"),
+            Err(error) => subject.problem("probe", error.problem()),
+        }]
     };
-    let mut checks = match probed.await {
-        Ok(store) => vec![
-            subject.pass("probe", "put-if-absent, range reads, listings and deletes work"),
-            check_clock(&subject, &*store, env).await,
-        ],
-        Err(error) => vec![
-            subject.problem("probe", error.problem()),
-            subject.unknown("clock", "not checked, because the probe failed", "fix the store first"),
-        ],
-    };
+    if checks.iter().all(|check| check.result == CheckResult::Pass)
+        && let Ok(store) = open_store(url).await
+    {
+        checks.push(check_clock(&subject, &*store, env).await);
+    } else {
+        checks.push(subject.unknown("clock", "not checked, because the probe failed", "fix the store first"));
+    }
     if let Err(problem) = check_mount(url) {
         checks.push(subject.warn("mount", problem.message, problem.fixes.join("; ")));
     }

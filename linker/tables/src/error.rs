@@ -1,6 +1,7 @@
 //! The crate's error, whose kind tells the service what to do next.
 
 use serde::{Deserialize, Serialize};
+use towpath_shared_log::advice;
 
 use crate::rows::RowsError;
 
@@ -82,7 +83,13 @@ impl From<RowsError> for Error {
 
 impl From<object_store::Error> for Error {
     fn from(error: object_store::Error) -> Error {
-        let fix = "check that the warehouse is reachable, and that the service may list, read, write and delete there";
+        // The usual advice names the variables of the environment, but a catalog may have vended the credentials.
+        let fix = if advice::is_rate_limited(&error) || towpath_credentials::Error::cause_of(&error).is_some()
+        {
+            advice::fix(&error)
+        } else {
+            "check that the warehouse is reachable, and that the service may list, read, write and delete there".to_owned()
+        };
         Error::unavailable(format!("a request to the warehouse failed: {error}"), fix)
     }
 }

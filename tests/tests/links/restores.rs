@@ -60,7 +60,12 @@ impl Site {
 
     async fn location(&self, name: &str) -> Location {
         let url = format!("file://{}/{name}", self.folder.path().display());
-        Location { store: towpath_shared_log::open_store(&url).await.unwrap(), url, env: Env::real() }
+        Location {
+            store: towpath_shared_log::open_store(&url).await.unwrap(),
+            url,
+            role: towpath_shared_log::StoreRole::Main,
+            env: Env::real(),
+        }
     }
 
     async fn broker(&self, store: &str, port: &Port) -> Broker {

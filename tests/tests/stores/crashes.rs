@@ -82,6 +82,11 @@ async fn kills_on_ceph_lose_duplicate_and_alter_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn kills_on_google_cloud_storage_lose_duplicate_and_alter_nothing() {
+    holds(CrashSettings { store: StoreKind::Google, kills: 3, ..ten_kills("object") }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn kills_on_azurite_lose_duplicate_and_alter_nothing() {
     holds(CrashSettings { store: StoreKind::Azurite, kills: 4, ..ten_kills("object") }).await;
 }

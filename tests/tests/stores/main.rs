@@ -2,6 +2,7 @@
 //! answer, and what it keeps when stores, networks, disks and the broker itself fail.
 
 mod cloud;
+mod cloud_setups;
 mod conformance;
 mod crashes;
 mod faults;

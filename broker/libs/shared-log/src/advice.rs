@@ -1,8 +1,10 @@
 //! Explains a failed request to a store: the store's own message on one line, and what to do about it.
 
-use std::error::Error as _;
+use std::error::Error;
 
 use object_store::Error as ObjectError;
+use towpath_credentials::{Error as CredentialsError, ErrorKind};
+use towpath_env::Problem;
 
 /// The cause, as far as the store's error reveals it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +15,8 @@ enum Cause {
     KeyId,
     Secret,
     Permission,
+    EncryptionKey,
+    Checksum,
     Account,
     Archived,
     Full,
@@ -21,11 +25,21 @@ enum Cause {
     Certificate,
     Unreachable,
     Slow,
+    RateLimit,
+    /// The store would reject the same request again.
+    Rejected,
     Other,
+}
+
+pub fn problem(error: &ObjectError) -> Problem {
+    Problem::new(message(error), fix(error))
 }
 
 /// The store's own message, on one line: S3's XML becomes its code and message.
 pub fn message(error: &ObjectError) -> String {
+    if let Some(error) = CredentialsError::cause_of(error) {
+        return error.message.clone();
+    }
     let text = with_sources(error);
     // "… Error performing PUT URL in 3ms, after 2 retries, … - what went wrong"
     let text = match text.split_once("Error performing ") {
@@ -38,7 +52,8 @@ pub fn message(error: &ObjectError) -> String {
     let text = text.replace("Server returned non-2xx status code: ", "").replace("HTTP error: ", "");
     let plain = match (element(&text, "Code"), text.find('<')) {
         (Some(code), Some(start)) => {
-            let message = element(&text, "Message").unwrap_or_default();
+            // Google names the missing permission only in the details.
+            let message = element(&text, "Details").or(element(&text, "Message")).unwrap_or_default();
             format!("{}{code}: {message}", &text[..start])
         }
         _ => text,
@@ -47,15 +62,22 @@ pub fn message(error: &ObjectError) -> String {
 }
 
 /// What to do about it.
-pub fn fix(error: &ObjectError) -> &'static str {
-    let cause = cause(error);
-    if let Some(fix) = fix_outside_s3(error, cause) {
-        return fix;
+pub fn fix(error: &ObjectError) -> String {
+    if let Some(error) = CredentialsError::cause_of(error) {
+        return error.fix.clone();
     }
+    let (cause, text) = (cause(error), with_sources(error));
+    let region = text.split_once("expecting '").and_then(|(_, rest)| rest.split_once('\''));
+    match region {
+        Some((region, _)) if cause == Cause::Region => format!("set AWS_REGION to {region}"),
+        _ => fix_outside_s3(&text, cause).unwrap_or(fix_on_s3(cause)).to_owned(),
+    }
+}
+
+fn fix_on_s3(cause: Cause) -> &'static str {
     match cause {
         Cause::NoCredentials => {
-            "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (and AWS_SESSION_TOKEN for \
-             temporary ones), or run where an IAM role provides them"
+            "set the store's credentials, or run where the machine or the pod has an identity"
         }
         Cause::Clock => {
             "the clocks of this host and the store differ by more than the store allows (15 minutes on S3): \
@@ -76,7 +98,15 @@ pub fn fix(error: &ObjectError) -> &'static str {
         }
         Cause::Permission => {
             "the credentials are valid but lack a permission: allow s3:GetObject, s3:PutObject, s3:DeleteObject and \
-             s3:ListBucket under the store's prefix (and the use of the bucket's KMS key, if it has one)"
+             s3:ListBucket under the store's prefix; if a policy demands encryption headers, set AWS_SERVER_SIDE_ENCRYPTION \
+             to aws:kms, and AWS_SSE_KMS_KEY_ID to the policy's key"
+        }
+        Cause::EncryptionKey => {
+            "allow kms:GenerateDataKey and kms:Decrypt on the bucket's key, and set AWS_SSE_KMS_KEY_ID to a key of the \
+             bucket's region, or to an empty value"
+        }
+        Cause::Checksum => {
+            "set AWS_CHECKSUM_ALGORITHM to sha256 if the store demands a checksum, or else to an empty value"
         }
         Cause::Account => "the account may not use the store: check its status and billing with the provider",
         Cause::Archived => {
@@ -96,21 +126,34 @@ pub fn fix(error: &ObjectError) -> &'static str {
         Cause::Slow => {
             "the store accepted the connection but did not respond in time: check its log and load"
         }
+        Cause::RateLimit => {
+            "the store limits the rate of requests: try again, and check that nothing else writes this object"
+        }
+        Cause::Rejected => {
+            "the store rejects this request: check the settings and the policy of the bucket that its message names"
+        }
         Cause::Other => "check the store's address, credentials, permissions and free space",
     }
 }
 
 /// The fix on Google Cloud Storage or Azure, where it differs from that on S3.
-fn fix_outside_s3(error: &ObjectError, cause: Cause) -> Option<&'static str> {
+fn fix_outside_s3(text: &str, cause: Cause) -> Option<&'static str> {
     use Cause::{Expired, KeyId, NoCredentials, Permission, Secret, Unreachable};
-    let text = with_sources(error);
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
     // An error with an HTTP status does not name its client, but its URL or its code does.
-    let is_google = says(&["GCS error", "storage.googleapis.com"]);
+    let is_google = says(&["GCS error", "storage.googleapis.com", "<Details>"]);
     let is_azure =
         says(&["MicrosoftAzure", ".blob.core.", "<Code>Authorization", "<Code>AuthenticationFailed"])
             && !says(&["AuthorizationHeaderMalformed", "AuthorizationQueryParametersError"]);
     Some(match cause {
+        _ if says(&["AuthorizationPermissionMismatch"]) => {
+            "give the identity the role Storage Blob Data Contributor on the container, or the shared access signature the \
+             permissions to read, create, write, delete and list; on AKS, the pod needs the label azure.workload.identity/use"
+        }
+        _ if says(&["AADSTS"]) => {
+            "check AZURE_CLIENT_ID and AZURE_TENANT_ID, and the client's secret or the issuer and subject of its federated \
+             credential"
+        }
         NoCredentials | Expired | KeyId | Secret | Permission if is_google => {
             "set GOOGLE_APPLICATION_CREDENTIALS, or run with an attached service account, and grant that account \
              roles/storage.objectUser on the bucket"
@@ -131,9 +174,8 @@ fn fix_outside_s3(error: &ObjectError, cause: Cause) -> Option<&'static str> {
 /// setting.
 pub fn is_outage(error: &ObjectError) -> bool {
     let text = with_sources(error);
-    let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3));
     is_transient(error)
-        && match status {
+        && match status(&text) {
             Some(status) => matches!(status, "408" | "429" | "500" | "502" | "503" | "504"),
             // Other errors of the operating system come from a folder, for example a read-only one.
             None => cause(error) != Cause::Other || !text.contains("os error"),
@@ -146,20 +188,24 @@ pub fn is_full(error: &ObjectError) -> bool {
 }
 
 /// Whether the same request may succeed a moment later.
-pub(crate) fn is_transient(error: &ObjectError) -> bool {
-    let cause = matches!(cause(error), Cause::Unreachable | Cause::Slow | Cause::Other);
+pub fn is_transient(error: &ObjectError) -> bool {
+    let cause = matches!(cause(error), Cause::Unreachable | Cause::Slow | Cause::RateLimit | Cause::Other);
     // "Already exists" too: the store's client retries puts itself, and may collide with its own first
     // attempt.
     cause && matches!(error, ObjectError::Generic { .. } | ObjectError::AlreadyExists { .. })
 }
 
 /// Whether the store has rejected the request because of a rate limit.
-pub(crate) fn is_rate_limited(error: &ObjectError) -> bool {
+pub fn is_rate_limited(error: &ObjectError) -> bool {
     with_sources(error).contains("429 Too Many Requests")
 }
 
+fn status(text: &str) -> Option<&str> {
+    text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3))
+}
+
 /// The messages of the error and of all its sources: "connection refused" is in the innermost one.
-fn with_sources(error: &ObjectError) -> String {
+pub(crate) fn with_sources(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut below = error.source();
     while let Some(source) = below {
@@ -170,18 +216,23 @@ fn with_sources(error: &ObjectError) -> String {
         }
         below = source.source();
     }
-    text
+    text.replace("&#39;", "'").replace("&apos;", "'")
 }
 
 fn cause(error: &ObjectError) -> Cause {
+    match CredentialsError::cause_of(error).map(|error| error.kind) {
+        Some(ErrorKind::Unavailable) => return Cause::Unreachable,
+        Some(ErrorKind::Configuration | ErrorKind::NoIdentity | ErrorKind::Denied) => {
+            return Cause::NoCredentials;
+        }
+        None => {}
+    }
     let text = with_sources(error);
     let says = |words: &[&str]| words.iter().any(|word| text.contains(word));
     if says(&["invalid peer certificate"]) {
         return Cause::Certificate;
     }
-    if says(&["/latest/api/token", "/latest/meta-data", "/v2/credentials", "AssumeRole"])
-        || says(&["/computeMetadata/", "/metadata/identity/"])
-    {
+    if says(&["/computeMetadata/", "/metadata/identity/"]) {
         return Cause::NoCredentials;
     }
     if says(&["incorrectly configured region", "PermanentRedirect", "AuthorizationHeaderMalformed"]) {
@@ -197,7 +248,14 @@ fn cause(error: &ObjectError) -> Cause {
         ObjectError::PermissionDenied { .. } | ObjectError::Unauthenticated { .. } => Cause::Permission,
         _ if says(&["operation timed out"]) && !says(&["(Connect)"]) => Cause::Slow,
         _ if says(&["error sending request", "dns error", "tcp connect"]) => Cause::Unreachable,
-        _ => Cause::Other,
+        // `object_store` gives the errors of a listing, and of the keys in a bulk delete, no type.
+        _ if says(&["code: AccessDenied"]) => Cause::Permission,
+        _ => match status(&text) {
+            Some("401" | "403") => Cause::Permission,
+            Some("429") => Cause::RateLimit,
+            Some("400" | "405" | "411" | "413" | "501") => Cause::Rejected,
+            _ => Cause::Other,
+        },
     }
 }
 
@@ -215,13 +273,28 @@ fn refusal(code: &str, text: &str) -> Option<Cause> {
         "SignatureDoesNotMatch" => Cause::Secret,
         "AccountProblem" | "AllAccessDisabled" | "NotSignedUp" | "UserSuspended" => Cause::Account,
         "InvalidObjectState" => Cause::Archived,
+        "NoSuchBucket" | "ContainerNotFound" => Cause::Bucket,
+        "IllegalLocationConstraintException" => Cause::Region,
+        // These have the status 400, but come from the network or the load.
+        "RequestTimeout"
+        | "IncompleteBody"
+        | "BadDigest"
+        | "XAmzContentSHA256Mismatch"
+        | "KMS.ThrottlingException"
+        | "ThrottlingException"
+        | "Md5Mismatch" => Cause::Other,
+        "AccessDenied" if text.contains("kms:") => Cause::EncryptionKey,
+        _ if code.starts_with("KMS.") => Cause::EncryptionKey,
+        "InvalidRequest" | "InvalidArgument" | "NotImplemented" if text.contains("x-amz-checksum") => {
+            Cause::Checksum
+        }
         // Ceph answers 403, MinIO 400 or 507.
         "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded" | "XMinioStorageFull" => Cause::Full,
         _ => return None,
     })
 }
 
-fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(content, _)| content)
 }
@@ -267,6 +340,26 @@ mod tests {
             ("403 Forbidden", "QuotaExceeded", "", "quota"),
             ("403 Forbidden", "NotSignedUp", "", "billing"),
             ("400 Bad Request", "AuthorizationHeaderMalformed", "the region is wrong", "AWS_REGION"),
+            (
+                "400 Bad Request",
+                "AuthorizationHeaderMalformed",
+                "'a' is wrong; expecting 'b'",
+                "AWS_REGION to b",
+            ),
+            ("400 Bad Request", "KMS.NotFoundException", "Invalid arn", "AWS_SSE_KMS_KEY_ID"),
+            (
+                "403 Forbidden",
+                "AccessDenied",
+                "not authorized to perform: kms:Decrypt",
+                "kms:GenerateDataKey",
+            ),
+            (
+                "400 Bad Request",
+                "InvalidRequest",
+                "Content-MD5 OR x-amz-checksum- is required",
+                "AWS_CHECKSUM_ALGORITHM",
+            ),
+            ("400 Bad Request", "InvalidStorageClass", "", "rejects this request"),
         ] {
             let source = format!(
                 "Error performing PUT http://127.0.0.1:1/b/k in 1ms - Server returned non-2xx status code: {status}: \
@@ -285,9 +378,20 @@ mod tests {
 
     #[test]
     fn each_cause_has_its_fix() {
-        let metadata =
-            generic("Error performing PUT http://169.254.169.254/latest/api/token in 1ms - refused");
-        assert!(fix(&metadata).contains("set AWS_ACCESS_KEY_ID"));
+        for (kind, is_passing) in [(ErrorKind::Denied, false), (ErrorKind::Unavailable, true)] {
+            let error =
+                CredentialsError { kind, message: "cause".to_owned(), fix: "action".to_owned() }.into();
+            assert_eq!((problem(&error), is_outage(&error)), (Problem::new("cause", "action"), is_passing));
+        }
+        let details = generic(
+            "status code: 403 Forbidden: <Code>AccessDenied</Code><Details>no storage.objects.get</Details>",
+        );
+        assert!(
+            message(&details).ends_with("storage.objects.get")
+                && fix(&details).contains("roles/storage.objectUser")
+        );
+        let interrupted = generic("status code: 400 Bad Request: <Code>RequestTimeout</Code>");
+        assert!(is_transient(&interrupted));
         let region = generic(
             "Received redirect without LOCATION, this normally indicates an incorrectly configured region",
         );

@@ -166,6 +166,9 @@ impl LogError {
             return violation.clone();
         }
         match self {
+            LogError::Store { source, .. } if towpath_credentials::Error::cause_of(source).is_some() => {
+                advice::problem(source)
+            }
             LogError::Store { action, path, source } => {
                 Problem::new(format!("{action} {path}: {source}"), SILENT)
             }

@@ -13,6 +13,7 @@ mod checkpoint;
 pub mod disk_pace;
 mod entry;
 mod error;
+mod examine;
 pub mod fault;
 #[cfg(test)]
 mod growth;
@@ -32,16 +33,16 @@ mod tail;
 
 pub use checked_store::{CHECK_FOLDER, CheckedStore};
 pub use error::{LogError, StoreError};
+pub use examine::{Examined, Outcome, examine_bucket, is_bucket};
 pub use incomplete_uploads::remove_incomplete_uploads;
 pub use integrity::IntegrityCheck;
 pub use lifecycle::Lifecycle;
 pub use log::{Appended, LogOptions, SharedLog};
 pub use mounts::check_mount;
 pub use open::{
-    StoreLocation, abort_multipart_uploads, backup_environment, check_lifecycle, check_lifecycle_in,
+    StoreLocation, StoreRole, abort_multipart_uploads, check_lifecycle, check_lifecycle_in,
     is_missing_folder, list_multipart_uploads, locate_store, locate_store_in, open_store, open_store_in,
-    wal_store_environment,
 };
-pub use probe::probe;
+pub use probe::{CHANGE_INTERVAL, probe};
 pub use queue::{Queue, Waiting};
 pub use tail::{Polling, Tail};

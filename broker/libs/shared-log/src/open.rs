@@ -2,14 +2,14 @@
 
 mod azure;
 mod bucket;
-mod credentials;
+mod express;
 mod folder;
 mod gcs;
 mod http;
 mod location;
 mod multipart;
+mod role;
 mod s3;
-mod second_store;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -26,16 +26,14 @@ pub(crate) use self::folder::LOST_AND_FOUND;
 use self::location::Connector;
 pub use self::location::{StoreLocation, locate_store, locate_store_in};
 pub use self::multipart::{abort_multipart_uploads, list_multipart_uploads};
-pub use self::second_store::{backup_environment, wal_store_environment};
+pub use self::role::StoreRole;
 use crate::StoreError;
 
 /// Opens the store that `url` names, with its path as prefix of every object.
 ///
 /// - `file://DIRECTORY`: created if missing; a put succeeds once the file and its folder are synced.
-/// - `s3://BUCKET/PREFIX`: credentials, region, endpoint and addressing style from the usual environment
-///   (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`, `AWS_REGION`, `AWS_ENDPOINT_URL`,
-///   `AWS_VIRTUAL_HOSTED_STYLE_REQUEST`, …); path style by default; plain HTTP only for an `http://`
-///   endpoint.
+/// - `s3://BUCKET/PREFIX`: credentials, region, endpoint and addressing style from the variables `AWS_*` and the
+///   profile; path style by default; plain HTTP only for an `http://` endpoint.
 /// - `gs://BUCKET/PREFIX` and `az://CONTAINER/PREFIX`: likewise, from the variables `GOOGLE_*` and `AZURE_*`.
 /// - `memory://`: lost with the process, never shared; for tests.
 ///
@@ -102,6 +100,19 @@ async fn open(
         }
         other => Err(invalid(format!("'{other}' is not a supported scheme")).into()),
     }
+}
+
+/// Requests the credentials for the bucket at `url`, and returns whose they are.
+pub(crate) async fn identity(url: &str, environment: &[(String, String)]) -> Result<String, Problem> {
+    match url.split_once(':') {
+        Some(("gs", _)) => gcs::identity(url, environment).await,
+        Some(("az", _)) => azure::identity(url, environment).await,
+        _ => s3::identity(environment).await,
+    }
+}
+
+fn without_credentials(error: towpath_credentials::Error) -> Problem {
+    Problem::new(error.message, error.fix)
 }
 
 async fn open_folder(folder: PathBuf) -> Result<Arc<dyn ObjectStore>, StoreError> {

@@ -26,7 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to retry while the store is busy or still starting.
 const RETRY_TOTAL: Duration = Duration::from_secs(10);
 /// Google Cloud Storage allows one change of a name per second, and rejects further ones with 429.
-pub(crate) const CHANGE_INTERVAL: Duration = Duration::from_millis(1_100);
+pub const CHANGE_INTERVAL: Duration = Duration::from_millis(1_100);
 /// The object's content.
 const BODY: &str = "towpath probe";
 

@@ -710,7 +710,12 @@ async fn a_restored_store_with_acls_is_not_served_to_other_hosts_by_omission() {
     original.stop().await;
     let open = async |name: &str| {
         let store = towpath_shared_log::open_store(&url(name)).await.unwrap();
-        backup::Location { url: url(name), store, env: towpath_env::Env::real() }
+        backup::Location {
+            url: url(name),
+            role: towpath_shared_log::StoreRole::Main,
+            store,
+            env: towpath_env::Env::real(),
+        }
     };
     let (progress, _) = tokio::sync::watch::channel(Default::default());
     let options = backup::BackupOptions {

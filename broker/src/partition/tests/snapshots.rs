@@ -86,8 +86,12 @@ async fn a_rebuild_needs_an_available_store_and_every_segment_whose_loss_is_not_
     store.set_faults(Faults { refusals: 1_000, ..Faults::NONE });
     assert!(merged_snapshot(&image, &segments).await.unwrap_err().message.contains(&base_key(&world)));
 
-    let location =
-        crate::backup::Location { url: String::new(), store: world.store.clone(), env: world.env.clone() };
+    let location = crate::backup::Location {
+        url: String::new(),
+        role: towpath_shared_log::StoreRole::Main,
+        store: world.store.clone(),
+        env: world.env.clone(),
+    };
     let options = crate::audit::Options { checksums: true, grace: Duration::ZERO };
     crate::audit::accept_loss(&location, &[], 2, options).await.unwrap();
     world.metadata.refresh().await.unwrap();

@@ -69,14 +69,14 @@ pub struct StoreFailure {
     /// The store's error, or that it did not answer.
     pub reason: String,
     /// What to do about it.
-    pub fix: &'static str,
+    pub fix: String,
 }
 
 impl StoreFailure {
     /// What failed, and what to do about it.
     fn problem(&self) -> Problem {
         let StoreFailure { request, object, reason, fix } = self;
-        Problem::new(format!("{request} {object}: {reason}"), *fix)
+        Problem::new(format!("{request} {object}: {reason}"), fix)
     }
 }
 

@@ -10,7 +10,7 @@ use towpath_api::exit;
 use towpath_broker::backup::{Location, Progress};
 use towpath_env::{Env, Problem};
 use towpath_plans::model::{format_rounded, format_size};
-use towpath_shared_log::{backup_environment, open_store, open_store_in};
+use towpath_shared_log::{StoreRole, open_store_in};
 use url::Url;
 
 use crate::failure::Failure;
@@ -59,15 +59,17 @@ pub fn share_a_disk(store: &str, backups: &str) -> bool {
 }
 
 pub async fn open_broker_store(url: &str) -> Result<Location, Failure> {
-    let store =
-        open_store(url).await.map_err(|error| Failure::new("caller", error.problem(), exit::FAILED))?;
-    Ok(Location { url: url.to_owned(), store, env: Env::real() })
+    open(url, StoreRole::Main).await
 }
 
 pub async fn open_backups(url: &str) -> Result<Location, Failure> {
-    let store = open_store_in(url, &backup_environment(url)).await;
-    let store = store.map_err(|error| Failure::new("caller", error.problem(), exit::FAILED))?;
-    Ok(Location { url: url.to_owned(), store, env: Env::real() })
+    open(url, StoreRole::Backup).await
+}
+
+async fn open(url: &str, role: StoreRole) -> Result<Location, Failure> {
+    let store = open_store_in(url, &role.environment(url)).await;
+    let store = store.map_err(|error| Failure::new("caller", role.adapt(error.problem()), exit::FAILED))?;
+    Ok(Location { url: url.to_owned(), role, store, env: Env::real() })
 }
 
 /// For a store that may no longer exist.

@@ -1,13 +1,16 @@
 //! Authenticates requests to a REST catalog.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredentialProvider};
+use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use serde_json::Value;
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::Mutex;
+use towpath_credentials::Variables;
+use towpath_credentials::aws::Chain;
+use towpath_shared_log::advice;
 
 use super::rest::{RestSettings, TIMEOUT, no_response, read_body};
 use crate::{Error, Host, Result};
@@ -43,7 +46,7 @@ struct AccessToken {
 #[derive(Default)]
 pub(super) struct Session {
     token: Mutex<Option<AccessToken>>,
-    aws: OnceCell<AwsCredentialProvider>,
+    aws: OnceLock<AwsCredentialProvider>,
 }
 
 impl Session {
@@ -100,23 +103,16 @@ impl Session {
         request: &mut reqwest::Request,
     ) -> Result<()> {
         let failed = |error: object_store::Error| {
-            let fix = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the service an IAM role";
-            Error::unavailable(format!("cannot sign a request to the catalog: {error}"), fix)
+            Error::unavailable(
+                format!("cannot sign a request to the catalog: {}", advice::message(&error)),
+                advice::fix(&error),
+            )
         };
-        let provider = self.aws.get_or_try_init(|| async {
-            // The client only provides its chain of credentials, and never addresses this bucket.
-            let mut builder = AmazonS3Builder::new().with_bucket_name("catalog").with_region(region);
-            for (name, value) in &host.variables {
-                if name.starts_with("AWS_")
-                    && !value.is_empty()
-                    && let Ok(key) = name.to_ascii_lowercase().parse()
-                {
-                    builder = builder.with_config(key, value);
-                }
-            }
-            builder.build().map(|client| client.credentials().clone())
+        let provider = self.aws.get_or_init(|| {
+            let chain = Chain::new(Variables::new(&host.variables), host.env.clone());
+            Chain { region: Some(region.to_owned()), ..chain }.provider()
         });
-        let credential = provider.await.map_err(failed)?.get_credential().await.map_err(failed)?;
+        let credential = provider.get_credential().await.map_err(failed)?;
         // The signer panics on text that a header cannot contain.
         secret_header(&format!(
             "{region}{service}{}{}",

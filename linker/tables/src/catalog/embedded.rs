@@ -8,9 +8,10 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use iceberg::TableUpdate;
 use iceberg::spec::{FormatVersion, SortOrder, TableMetadata, TableMetadataBuilder};
-use object_store::PutMode;
+use object_store::{PutMode, PutPayload};
 use tokio::sync::OnceCell;
 use towpath_env::Env;
+use towpath_shared_log::{CHANGE_INTERVAL, advice};
 
 use super::{Backend, Creation, Name, Version};
 use crate::storage::{Clients, Storage, split};
@@ -19,6 +20,7 @@ use crate::{Error, Result};
 /// A version stays for readers of the hint until it is this many commits behind and this old.
 const VERSIONS_KEPT: u64 = 10;
 const VERSION_AGE_MIN_MS: i64 = 60_000;
+const RATE_LIMIT_WAITS_MAX: usize = 3;
 
 pub(super) struct Embedded {
     warehouse: String,
@@ -73,12 +75,20 @@ impl Embedded {
     /// Returns whether the object was created.
     async fn put_if_absent(&self, url: &str, content: Vec<u8>) -> Result<bool> {
         let (store, path) = self.storage.resolve(url).await?;
-        match store.put_opts(&path, content.into(), PutMode::Create.into()).await {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
-                Ok(false)
+        let (content, mut waits) = (PutPayload::from(content), 0);
+        loop {
+            match store.put_opts(&path, content.clone(), PutMode::Create.into()).await {
+                Ok(_) => return Ok(true),
+                Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
+                    return Ok(false);
+                }
+                // Google Cloud Storage evaluates no condition within a second of the name's previous change.
+                Err(error) if advice::is_rate_limited(&error) && waits < RATE_LIMIT_WAITS_MAX => {
+                    waits += 1;
+                    self.env.sleep(CHANGE_INTERVAL).await;
+                }
+                Err(error) => return Err(error.into()),
             }
-            Err(error) => Err(error.into()),
         }
     }
 

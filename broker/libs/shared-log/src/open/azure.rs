@@ -11,10 +11,18 @@ use object_store::{
     CopyOptions, GetOptions, GetRange, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+use towpath_credentials::renewed_from;
 use towpath_env::Problem;
 
-use super::credentials::refreshed;
 use super::{Connector, http};
+use crate::advice;
+
+/// The domain of the storage accounts in each national cloud, by the domain of that cloud's login.
+const NATIONAL_CLOUDS: [(&str, &str); 3] = [
+    ("chinacloudapi.cn", "core.chinacloudapi.cn"),
+    ("microsoftonline.cn", "core.chinacloudapi.cn"),
+    ("microsoftonline.us", "core.usgovcloudapi.net"),
+];
 
 /// A container. It emulates reads of an object's last bytes, which Azure does not offer.
 #[derive(Debug)]
@@ -27,14 +35,78 @@ pub(super) fn client(
     environment: &[(String, String)],
     connector: Connector,
 ) -> Result<Container, Problem> {
-    let builder = builder(environment)?.with_container_name(container).with_http_connector(connector);
+    let mut builder = builder(environment)?.with_container_name(container).with_http_connector(connector);
+    if let Some(kind) = Login::of(&builder, environment)?.kind {
+        builder = builder.with_config(AzureConfigKey::CredentialType, kind);
+    }
     let client = builder.clone().build();
-    let client = client.and_then(|plain| builder.with_credentials(refreshed(plain.credentials())).build());
+    let client = client.and_then(|plain| builder.with_credentials(renewed_from(plain.credentials())).build());
     client.map(Container).map_err(|error| {
         let fix =
             "set AZURE_STORAGE_ACCOUNT, and AZURE_STORAGE_KEY unless an identity provides the credentials";
         Problem::new(format!("store '{url}': {error}"), fix)
     })
+}
+
+pub(super) async fn identity(url: &str, environment: &[(String, String)]) -> Result<String, Problem> {
+    let identity = describe_login(environment)?;
+    let Container(client) = client(url, "unused", environment, Connector::default())?;
+    match client.credentials().get_credential().await {
+        Ok(_) => Ok(identity),
+        Err(error) => Err(advice::problem(&error).within(identity)),
+    }
+}
+
+fn describe_login(environment: &[(String, String)]) -> Result<String, Problem> {
+    Ok(Login::of(&builder(environment)?, environment)?.identity)
+}
+
+struct Login {
+    /// `None` if the variables leave the choice to `object_store`.
+    kind: Option<&'static str>,
+    identity: String,
+}
+
+impl Login {
+    /// `object_store` would use the machine's identity if the settings of another one are incomplete, and would prefer the
+    /// identity that AKS injects to a shared access signature.
+    fn of(builder: &MicrosoftAzureBuilder, environment: &[(String, String)]) -> Result<Login, Problem> {
+        let setting = |key| builder.get_config_value(&key);
+        let login = |kind, identity: String| Ok(Login { kind, identity });
+        let client_id = setting(AzureConfigKey::ClientId);
+        let application = |variable: &str| match (&client_id, setting(AzureConfigKey::AuthorityId)) {
+            (Some(id), Some(tenant)) => Ok(format!("the client {id} of tenant {tenant}")),
+            _ => Err(Problem::new(
+                format!("{variable} is set, but the client or its tenant is not"),
+                "set AZURE_CLIENT_ID and AZURE_TENANT_ID; on AKS, give the service account the annotation \
+                 azure.workload.identity/client-id",
+            )),
+        };
+        if let Some(kind) = setting(AzureConfigKey::CredentialType) {
+            login(None, format!("the credential of the type {kind}"))
+        } else if setting(AzureConfigKey::Token).is_some() {
+            login(None, "the token in AZURE_STORAGE_TOKEN".to_owned())
+        } else if setting(AzureConfigKey::AccessKey).is_some() {
+            login(None, "the key of the storage account".to_owned())
+        } else if setting(AzureConfigKey::SasKey).is_some() {
+            login(Some("sas_token"), "a shared access signature".to_owned())
+        } else if setting(AzureConfigKey::FederatedTokenFile).is_some() {
+            login(None, format!("{}, with a workload identity", application("AZURE_FEDERATED_TOKEN_FILE")?))
+        } else if setting(AzureConfigKey::ClientSecret).is_some() {
+            login(None, format!("{}, with its secret", application("AZURE_CLIENT_SECRET")?))
+        } else if http::variable(environment, "AZURE_CLIENT_CERTIFICATE_PATH").is_some() {
+            Err(Problem::new(
+                "a client certificate is not supported as the login to Azure",
+                "replace AZURE_CLIENT_CERTIFICATE_PATH with AZURE_CLIENT_SECRET, or use a managed or workload identity",
+            ))
+        } else if http::variable(environment, "AZURE_USE_AZURE_CLI") == Some("true") {
+            login(None, "the user of the Azure CLI".to_owned())
+        } else if let Some(id) = client_id {
+            login(None, format!("the managed identity {id}"))
+        } else {
+            login(None, "the managed identity of the machine".to_owned())
+        }
+    }
 }
 
 fn builder(environment: &[(String, String)]) -> Result<MicrosoftAzureBuilder, Problem> {
@@ -57,17 +129,32 @@ fn builder(environment: &[(String, String)]) -> Result<MicrosoftAzureBuilder, Pr
             "IDENTITY_ENDPOINT" => Some(AzureConfigKey::MsiEndpoint),
             _ => name.to_ascii_lowercase().parse().ok().filter(|_| name.starts_with("AZURE_")),
         };
-        if key == Some(AzureConfigKey::Endpoint) {
+        let Some(key) = key else { continue };
+        if key == AzureConfigKey::Endpoint {
             is_plain_http = http::endpoint(name, value)?.scheme() == "http";
         }
-        if let Some(key) = key {
-            builder = builder.with_config(key, value);
-        }
+        let value = match key {
+            // The portal also offers the signature as a whole URL.
+            AzureConfigKey::SasKey => value.rsplit('?').next().unwrap_or(value),
+            AzureConfigKey::AuthorityHost => value.trim_end_matches('/'),
+            _ => value,
+        };
+        builder = builder.with_config(key, value);
+    }
+    // The portal's connection string with a signature has the account's name only in its endpoint.
+    if builder.get_config_value(&AzureConfigKey::AccountName).is_none()
+        && let Some(endpoint) = builder.get_config_value(&AzureConfigKey::Endpoint)
+        && let Some((account, _)) = endpoint.split_once("://").and_then(|(_, host)| host.split_once(".blob."))
+    {
+        builder = builder.with_account(account);
     }
     // An account with the same name in another Azure cloud belongs to somebody else.
     let part =
         |key: &str| parts.clone().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value);
-    let (protocol, suffix) = (part("DefaultEndpointsProtocol"), part("EndpointSuffix"));
+    let authority = builder.get_config_value(&AzureConfigKey::AuthorityHost).unwrap_or_default();
+    let national =
+        NATIONAL_CLOUDS.iter().find(|(login, _)| authority.ends_with(login)).map(|(_, suffix)| *suffix);
+    let (protocol, suffix) = (part("DefaultEndpointsProtocol"), part("EndpointSuffix").or(national));
     if protocol.or(suffix).is_some()
         && builder.get_config_value(&AzureConfigKey::Endpoint).is_none()
         && let Some(account) = builder.get_config_value(&AzureConfigKey::AccountName)
@@ -142,6 +229,52 @@ impl fmt::Display for Container {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn environment(variables: &[(&str, &str)]) -> Vec<(String, String)> {
+        variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
+    }
+
+    #[test]
+    fn each_signature_of_the_portal_replaces_the_workload_identity() {
+        let of_aks = [
+            ("AZURE_CLIENT_ID", "pod"),
+            ("AZURE_TENANT_ID", "shop"),
+            ("AZURE_FEDERATED_TOKEN_FILE", "/token"),
+            ("AZURE_AUTHORITY_HOST", "https://login.chinacloudapi.cn/"),
+        ];
+        assert_eq!(
+            describe_login(&environment(&of_aks)).unwrap(),
+            "the client pod of tenant shop, with a workload identity"
+        );
+        let (account, endpoint) =
+            (("AZURE_STORAGE_ACCOUNT", "lake"), "https://lake.blob.core.chinacloudapi.cn");
+        for variables in [
+            &[account, ("AZURE_STORAGE_SAS_TOKEN", "?sv=1&sig=a")][..],
+            &[account, ("AZURE_STORAGE_SAS_TOKEN", &format!("{endpoint}/c?sv=1&sig=a"))],
+            &[(
+                "AZURE_STORAGE_CONNECTION_STRING",
+                &format!("BlobEndpoint={endpoint};SharedAccessSignature=sv=1&sig=a"),
+            )],
+        ] {
+            let environment = environment(&[&of_aks, variables].concat());
+            let builder = builder(&environment).unwrap();
+            let keys = [AzureConfigKey::AccountName, AzureConfigKey::Endpoint, AzureConfigKey::SasKey];
+            assert_eq!(
+                keys.map(|key| builder.get_config_value(&key).unwrap()),
+                ["lake", endpoint, "sv=1&sig=a"]
+            );
+            assert_eq!(Login::of(&builder, &environment).unwrap().kind, Some("sas_token"));
+        }
+    }
+
+    #[test]
+    fn an_incomplete_login_does_not_select_the_identity_of_the_machine() {
+        for name in ["AZURE_FEDERATED_TOKEN_FILE", "AZURE_CLIENT_SECRET", "AZURE_CLIENT_CERTIFICATE_PATH"] {
+            let error =
+                describe_login(&environment(&[("AZURE_CLIENT_ID", "app"), (name, "set")])).unwrap_err();
+            assert!(error.to_string().contains(name), "{error}");
+        }
+    }
 
     #[test]
     fn a_connection_string_selects_the_cloud() {

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use object_store::ObjectStore;
-use object_store::aws::{AmazonS3ConfigKey, AwsAuthorizer, AwsCredential};
+use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpRequest, HttpRequestBody, HttpResponse};
 use object_store::path::Path;
+use towpath_credentials::Variables;
 use url::Url;
 
 use super::location::{Connector, Listing};
@@ -79,9 +80,7 @@ pub(super) async fn connect(url: &Url, environment: &[(String, String)]) -> Resu
         let store =
             s3::client(url.as_str(), bucket, environment, connector).map_err(|problem| problem.message)?;
         let listing = list(&store).await?;
-        let builder = s3::builder(bucket, environment).map_err(|problem| problem.message)?;
-        let region =
-            builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or_else(|| "us-east-1".to_owned());
+        let region = s3::region(&Variables::new(environment)).map_err(|problem| problem.message)?;
         let signer = match listing.authorization {
             Some(_) => Some(Signer { credential: store.credentials().get_credential().await?, region }),
             None => None,

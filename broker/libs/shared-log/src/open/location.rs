@@ -2,6 +2,7 @@
 //! expose these headers.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use futures::TryStreamExt;
@@ -14,7 +15,7 @@ use towpath_env::Problem;
 use super::{http, open, process_environment};
 use crate::StoreError;
 
-const REGION: &str = "x-amz-bucket-region";
+pub(super) const REGION: &str = "x-amz-bucket-region";
 const S3_ENCRYPTION: &str = "x-amz-server-side-encryption";
 const AZURE_ENCRYPTION: &str = "x-ms-server-encrypted";
 const GCS_KEY: &str = "x-goog-encryption-kms-key-name";
@@ -92,20 +93,40 @@ pub async fn locate_store_in(
 }
 
 /// Builds the usual HTTP client, which optionally notes listings and the headers above.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Connector(Option<Arc<Mutex<Noted>>>);
+#[derive(Clone, Default)]
+pub(super) struct Connector {
+    noted: Option<Arc<Mutex<Noted>>>,
+    layer: Option<Arc<dyn Fn(HttpClient) -> HttpClient + Send + Sync>>,
+}
 
 impl Connector {
     pub(super) fn noting() -> (Connector, Arc<Mutex<Noted>>) {
         let noted = Arc::new(Mutex::new(Noted::default()));
-        (Connector(Some(noted.clone())), noted)
+        (Connector { noted: Some(noted.clone()), layer: None }, noted)
+    }
+
+    /// Adds what one kind of store needs for each request.
+    pub(super) fn with_layer(
+        self,
+        layer: impl Fn(HttpClient) -> HttpClient + Send + Sync + 'static,
+    ) -> Connector {
+        Connector { layer: Some(Arc::new(layer)), ..self }
+    }
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connector").finish_non_exhaustive()
     }
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = http::client(options)?;
-        Ok(match self.0.clone() {
+        let mut client = http::client(options)?;
+        if let Some(layer) = &self.layer {
+            client = layer(client);
+        }
+        Ok(match self.noted.clone() {
             Some(noted) => HttpClient::new(Noting { client, noted }),
             None => client,
         })

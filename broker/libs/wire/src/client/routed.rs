@@ -515,7 +515,8 @@ impl Client {
         to: &To,
         request: &InspectStoreRequest,
     ) -> Result<InspectStoreResponse, ClientError> {
-        let answer = self.send_private(to, "InspectStore", INSPECT_STORE, vec![request.encode()]).await?;
+        let client = if *request == InspectStoreRequest::Examine { self.for_slow_request() } else { self };
+        let answer = client.send_private(to, "InspectStore", INSPECT_STORE, vec![request.encode()]).await?;
         InspectStoreResponse::decode(&answer).map_err(|error| self.malformed("InspectStore", &error))
     }
 

@@ -126,6 +126,9 @@ pub struct WalStatus {
     pub store: Option<String>,
     /// The broker still uses its previous store, and not the configured one.
     pub is_switch_pending: bool,
+    /// The configured WAL store, while the broker uses the main store instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_store: Option<String>,
     /// The brokers whose WAL this broker cannot find, and so could not take over.
     pub unreadable: Vec<i32>,
     /// The duration of recent puts, in microseconds.

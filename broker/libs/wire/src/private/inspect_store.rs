@@ -1,8 +1,8 @@
 //! InspectStore: where the broker stores records, how many requests it sends there, and whether stored bytes
-//! contain a key. Request and response are JSON documents, as in LinkGroup. No operation changes anything or
-//! returns a record.
+//! contain a key. Request and response are JSON documents, as in LinkGroup. No operation changes the broker's data
+//! or returns a record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,8 @@ pub enum InspectStoreRequest {
     Locate,
     /// Returns `lifecycles`.
     Lifecycle,
+    /// Returns `examined` and `destinations`. The broker writes and deletes objects below `probe/`.
+    Examine,
     /// Returns `counters`.
     Count,
     /// Returns `objects`: every segment, including those that await deletion.
@@ -44,6 +46,10 @@ pub struct InspectStoreResponse {
     pub counters: Option<StoreCounters>,
     /// A `towpath_shared_log::Lifecycle` for each of the broker's buckets.
     pub lifecycles: Vec<serde_json::Value>,
+    /// A `towpath_shared_log::Examined` for each of the broker's buckets.
+    pub examined: Vec<serde_json::Value>,
+    /// The URLs to which backups were made or tried.
+    pub destinations: BTreeSet<String>,
     pub objects: Vec<String>,
     /// With `objects`: when the oldest backup at each destination began (UTC ms).
     pub backups: BTreeMap<String, i64>,

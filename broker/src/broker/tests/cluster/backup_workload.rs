@@ -34,7 +34,12 @@ pub struct Backups {
 /// A store as a command sees it. Call this on the clients' runtime.
 pub fn location(client: &Client, now: Duration, objects: Arc<dyn ObjectStore>) -> Location {
     let env = Env::seeded(client.network.below(u64::MAX), NOW_MS + now.as_millis() as i64);
-    Location { url: "s3://simulated".to_owned(), store: FaultyStore::new(objects, env.clone(), HEALTHY), env }
+    Location {
+        url: "s3://simulated".to_owned(),
+        role: towpath_shared_log::StoreRole::Main,
+        store: FaultyStore::new(objects, env.clone(), HEALTHY),
+        env,
+    }
 }
 
 pub async fn create(store: &Location, destination: &Location) -> Result<Created, Problem> {

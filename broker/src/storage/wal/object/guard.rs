@@ -87,7 +87,7 @@ impl Guard {
                     let error = problem.to_string();
                     tracing::warn!(error, "cannot check whether another broker has taken over; retrying");
                     let (object, reason) = ("the newest registration".to_owned(), problem.message);
-                    self.slots.note(StoreFailure { request: "get", object, reason, fix: SILENT });
+                    self.slots.note(StoreFailure { request: "get", object, reason, fix: SILENT.to_owned() });
                 }
             }
             delays.wait().await;

@@ -231,7 +231,7 @@ impl Slots {
     pub fn gave_up(&self, since: Duration, request: &'static str, object: &str) -> WalOpenError {
         let silent = || {
             let reason = format!("not finished within {:?}", self.env.elapsed() - since);
-            StoreFailure { request, object: object.to_owned(), reason, fix: SILENT }
+            StoreFailure { request, object: object.to_owned(), reason, fix: SILENT.to_owned() }
         };
         WalOpenError::Store(self.failure_since(since).unwrap_or_else(silent).into())
     }
@@ -266,7 +266,7 @@ impl Slots {
             Ok(Err(error)) => store_failure(request, object, &error),
             Err(_) => {
                 let reason = format!("no response within {timeout:?} (wal_request_timeout_ms)");
-                StoreFailure { request, object: object.to_owned(), reason, fix: SILENT }
+                StoreFailure { request, object: object.to_owned(), reason, fix: SILENT.to_owned() }
             }
         };
         self.note(failure.clone());

@@ -7,13 +7,13 @@ use tokio::net::TcpListener;
 use super::*;
 
 /// An HTTP server on loopback that responds with a status and a body. It ends with the test's runtime.
-pub(super) struct HttpMock {
-    pub url: String,
-    pub requests: Arc<Mutex<Vec<String>>>,
+struct HttpMock {
+    url: String,
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl HttpMock {
-    pub async fn start(respond: fn(&str) -> (u16, String)) -> HttpMock {
+    async fn start(respond: fn(&str) -> (u16, String)) -> HttpMock {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mock =
             HttpMock { url: format!("http://{}", listener.local_addr().unwrap()), requests: Arc::default() };

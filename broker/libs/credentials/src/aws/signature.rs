@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use hmac::Hmac;
 use object_store::aws::AwsCredential;
-use sha2::{Digest, Sha256};
-use time::OffsetDateTime;
+use reqsign_core::time::Timestamp;
+use ring::{digest, hmac};
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-pub(super) struct Request<'a> {
+pub struct Request<'a> {
     pub host: &'a str,
     pub service: &'a str,
     pub region: &'a str,
@@ -19,9 +18,8 @@ pub(super) struct Request<'a> {
 
 impl Request<'_> {
     pub fn presigned_query(&self, credential: &AwsCredential, now_ms: i64) -> String {
-        let now = OffsetDateTime::from_unix_timestamp(now_ms / 1_000).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-        let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
-        let moment = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
+        let now = Timestamp::from_millisecond(now_ms).unwrap_or_default();
+        let (day, moment) = (now.format_date(), now.format_iso8601());
         let scope = [day.as_str(), self.region, self.service, "aws4_request"];
         let (signer, lifetime_s) =
             (format!("{}/{}", credential.key_id, scope.join("/")), self.lifetime_s.to_string());
@@ -38,13 +36,14 @@ impl Request<'_> {
             parameters.iter().map(|(name, value)| format!("{name}={}", encoded(value))).collect();
         let query = query.join("&");
 
-        let digest = |text: &str| hex::encode(Sha256::digest(text));
+        let digest = |text: &str| hex::encode(digest::digest(&digest::SHA256, text.as_bytes()));
         let canonical = format!("GET\n/\n{query}\nhost:{}\n\nhost\n{}", self.host, digest(""));
         let signed = format!("{ALGORITHM}\n{moment}\n{}\n{}", scope.join("/"), digest(&canonical));
         let secret = format!("AWS4{}", credential.secret_key).into_bytes();
         let messages = scope.into_iter().chain([signed.as_str()]);
-        let signature = messages
-            .fold(secret, |key, message| crate::scram::hmac::<Hmac<Sha256>>(&key, message.as_bytes()));
+        let signature = messages.fold(secret, |key, message| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), message.as_bytes()).as_ref().to_vec()
+        });
         format!("{query}&X-Amz-Signature={}", hex::encode(signature))
     }
 }
