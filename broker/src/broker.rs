@@ -10,6 +10,7 @@ mod outage;
 mod process;
 mod sockets;
 mod store_watch;
+mod wal_fallback;
 mod wal_store;
 
 use std::net::SocketAddr;
@@ -29,6 +30,7 @@ use towpath_shared_log::{CheckedStore, LogOptions};
 use towpath_wire::client::{Mechanism, Protocol};
 
 use self::process::Process;
+use self::wal_fallback::Start;
 use crate::api::Dispatch;
 use crate::api::cost;
 use crate::api::fetch::session::FetchSessions;
@@ -71,6 +73,9 @@ pub enum Failed {
     /// The other brokers of its cluster took over its partitions. [`Broker::run_until`] then joins again.
     #[error("{}", self.problem())]
     DeclaredDown,
+    /// Its WAL is in the main store, and the configured WAL store works again. [`Broker::run_until`] then returns to it.
+    #[error("{}", self.problem())]
+    WalStoreReturned,
     /// It cannot start, or cannot join its cluster again.
     #[error(transparent)]
     Start(Problem),
@@ -89,7 +94,10 @@ impl Failed {
     }
 
     fn is_recoverable(&self) -> bool {
-        matches!(self, Failed::DeclaredDown | Failed::Wal(WalError::Unavailable { .. }))
+        matches!(
+            self,
+            Failed::DeclaredDown | Failed::WalStoreReturned | Failed::Wal(WalError::Unavailable { .. })
+        )
     }
 
     /// What failed, and what to do about it.
@@ -100,6 +108,9 @@ impl Failed {
                 "another broker declared this broker down, and took over its partitions",
                 "restart the broker; the other broker's log names the cause",
             ),
+            Failed::WalStoreReturned => {
+                Problem::new("the WAL store works again", "restart the broker to use that store")
+            }
             Failed::Start(problem) | Failed::Store(problem) => problem.clone(),
             Failed::Panicked(panicked) => panicked.problem(),
         }
@@ -207,6 +218,7 @@ impl Broker {
                 biased;
                 problem = violation => return Failed::Store(problem),
                 error = partitions.failed() => return wal_failure(&shared, error),
+                () = wal_fallback::await_return(&shared).boxed() => return Failed::WalStoreReturned,
                 panicked = cluster_tasks.panicked() => panicked,
                 panicked = partitions.tasks().panicked() => panicked,
                 panicked = partitions.wal_tasks().panicked() => panicked,
@@ -231,6 +243,13 @@ impl Broker {
                     self.stop().await;
                     return failed.map_or(Ok(()), Err);
                 }
+                if failed == Some(Failed::WalStoreReturned) {
+                    tracing::info!("the WAL store works again; returning to it in the same process");
+                } else {
+                    tracing::warn!(
+                        "this broker was declared down or has lost its store; recovering in the same process"
+                    );
+                }
                 let Some(rejoined) = self.rejoin(stop.clone()).await else { return Ok(()) };
                 self = rejoined?;
             }
@@ -241,11 +260,14 @@ impl Broker {
     /// Discards all state, and recovers from the store as a new process would. `None` if `stop` is cancelled
     /// first.
     fn rejoin(self, stop: CancellationToken) -> BoxFuture<'static, Option<Result<Broker, Failed>>> {
-        tracing::warn!("this broker was declared down or has lost its store; recovering in the same process");
+        let storage = &self.shared.partitions.shared;
+        let has_lost_wal_store = storage.wal_store.is_some() && storage.wal.is_detached();
+        let start = if has_lost_wal_store { Start::AfterLostWalStore } else { Start::AfterOtherCause };
         async move {
             // Never interrupted, because it may upload the only copy of records after the loss of the WAL
             // store.
-            let process = self.close().await;
+            let mut process = self.close().await;
+            process.store.start = start;
             // A start may be interrupted at any point: the next one continues from what is in the store.
             stop.run_until_cancelled(process.start()).await
         }
@@ -335,6 +357,8 @@ struct OpenStore {
     /// Of the configured `wal_store`.
     wal_client: Option<Arc<dyn ObjectStore>>,
     open_wal: OpenWalStore,
+    /// Decides whether the broker may start without its WAL store.
+    start: Start,
 }
 
 impl OpenStore {
@@ -359,7 +383,7 @@ async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
         Some(url) => open_wal(url).await.map_err(|problem| problem.within("wal_store"))?,
         None => None,
     };
-    Ok(OpenStore { url, client, wal_client, open_wal })
+    Ok(OpenStore { url, client, wal_client, open_wal, start: Start::OfProcess })
 }
 
 async fn open(
@@ -372,7 +396,7 @@ async fn open(
     registry: &Registry,
 ) -> Result<Shared, Problem> {
     let bug = |error: prometheus::Error| Problem::without_fix(format!("bug: {error}"));
-    let OpenStore { url: store_url, client, open_wal, .. } = store;
+    let OpenStore { url: store_url, client, wal_client, open_wal, start } = store;
     let objects = ObjectMetrics::register(registry).map_err(bug)?;
     let storage = config.storage();
     let store = objects.priced(storage.prices(None)).counted(client, env.clone());
@@ -404,7 +428,10 @@ async fn open(
     let users = Users::open(&config.users, metadata.clone(), &env).await?;
     let topic_uses =
         TopicUses::open(config.node_id, store.clone(), metadata.clone(), env.clone()).boxed().await?;
-    wal_store::claim(&storage, &stores, &metadata.image()).boxed().await?;
+    let storage =
+        wal_fallback::claim_or_fall_back(storage, wal_client.as_deref(), &stores, &metadata.image(), start)
+            .boxed()
+            .await?;
     let wal = WalLocation::claim(&storage, &metadata.image())?;
     let (node_id, rack) = (config.node_id, config.rack.clone());
     let address = address(&host, port);
@@ -436,6 +463,7 @@ async fn open(
     let partitions =
         Partitions::open(wal, storage, metadata.clone(), own, stores.clone(), env.clone(), registry).await?;
     let metrics = ServerMetrics::new(registry, &config.limits).map_err(bug)?;
+    metrics.wal_store_lost.set(partitions.shared.config.lost_wal_store.is_some().into());
     let groups =
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
             .map_err(bug)?;

@@ -56,6 +56,7 @@ pub struct ServerMetrics {
     /// `job_failing_seconds{task}`. Prometheus uses the label `job` for the scraped target.
     pub failing_jobs: IntGaugeVec,
     pub metadata_repairs: IntCounter,
+    pub wal_store_lost: IntGauge,
     pub backup_age_seconds: IntGauge,
     destination_age_seconds: IntGaugeVec,
     destination_failing: IntGaugeVec,
@@ -133,6 +134,10 @@ impl ServerMetrics {
             metadata_repairs: make.counter(
                 "metadata_repairs_total",
                 "Number of checkpoints that have replaced a missing or corrupt object of the metadata log",
+            )?,
+            wal_store_lost: make.gauge(
+                "wal_store_lost",
+                "1 while the WAL is in the main store, because `wal_store` has failed",
             )?,
             usage: UsageMetrics::new(&make)?,
             resident: make.float("resident_bytes", "Resident memory of the process")?,

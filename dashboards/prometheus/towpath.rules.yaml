@@ -323,6 +323,14 @@ groups:
             {{ $labels.instance }} cannot write to its write-ahead log and acknowledges no records
           description: The disk of the broker's write-ahead log is full, or its object store is unavailable.
           fix: Free disk space or restore access to the object store. The broker resumes automatically.
+      - alert: TowpathBrokerWalStoreLost
+        expr: towpath_broker_wal_store_lost == 1
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has lost its WAL store"
+          description: The broker writes its write-ahead log to the main store instead, so producers wait longer.
+          fix: Restore the WAL store, to which the broker returns by itself. If that store is gone for good, change `wal_store`.
       - alert: TowpathBrokerPutBudgetLimitsProducer
         expr: rate(towpath_broker_wal_budget_limited_total[5m]) > 0
         labels: { severity: page }

@@ -348,6 +348,16 @@ tests:
       - expr: ALERTS{job="east"}
         eval_time: 9m
         exp_samples: []
+  - name: A lost WAL store fires unless the broker soon returns to it.
+    interval: 1m
+    input_series:
+      - { series: 'towpath_broker_wal_store_lost{job="east", instance="a"}', values: 1x30 }
+      - { series: 'towpath_broker_wal_store_lost{job="east", instance="b"}', values: 0x10 1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", job="east"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TowpathBrokerWalStoreLost", instance="a"}', value: 1 }
   - name: A failing destination fires after its second hourly failure, and a repaired metadata log for an hour.
     interval: 1m
     input_series:

@@ -21,6 +21,12 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// An attempt that fails sooner has not run into the timeout of a request.
 const TIMED_OUT_AFTER: Duration = Duration::from_secs(10);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    Read,
+    Write,
+}
+
 pub(super) struct OutageWatch {
     stores: Vec<Arc<dyn ObjectStore>>,
     pages: Pages,
@@ -31,7 +37,7 @@ pub(super) struct OutageWatch {
     /// The previous attempt has failed although all checks passed.
     was_unexplained: bool,
     /// After a failed attempt the checks write, because an overloaded store may still serve reads.
-    writes: bool,
+    checks_with: RequestKind,
 }
 
 impl OutageWatch {
@@ -43,7 +49,7 @@ impl OutageWatch {
             has_seen_outage: false,
             attempt_began: Duration::ZERO,
             was_unexplained: false,
-            writes: false,
+            checks_with: RequestKind::Read,
         }
     }
 
@@ -62,7 +68,7 @@ impl OutageWatch {
     /// Whether a store may have been unavailable during the attempt that has just failed. An outage between
     /// two checks can leave a request without a response, so a slow attempt is repeated once in any case.
     pub async fn explains_failure(&mut self) -> bool {
-        self.writes = true;
+        self.checks_with = RequestKind::Write;
         if !self.has_seen_outage {
             self.check().await;
         }
@@ -73,34 +79,41 @@ impl OutageWatch {
 
     async fn check(&mut self) {
         for store in &self.stores {
-            if let Some(problem) = self.outage_of(&**store).await {
+            if let Some(problem) = outage_of(&**store, self.checks_with, &self.env).await {
                 self.has_seen_outage = true;
                 return self.pages.show(Phase::WaitingForStore(problem));
             }
         }
         self.pages.show(Phase::Starting);
     }
+}
 
-    async fn outage_of(&self, store: &dyn ObjectStore) -> Option<Problem> {
-        let path = Path::from(format!("probe/{}", self.env.uuid().simple()));
-        let request = async {
-            if !self.writes {
-                return store.head(&path).await.map(drop);
-            }
-            store.put(&path, "towpath probe".into()).await?;
-            // Nothing reads what is left under `probe/`.
-            let _ = store.delete(&path).await;
-            Ok(())
-        };
-        match timeout(RESPONSE_MAX, request).await {
-            Ok(response) => response
-                .err()
-                .filter(advice::is_outage)
-                .map(|error| Problem::new(advice::message(&error), advice::fix(&error))),
-            Err(_) => Some(Problem::new(
-                format!("no response within {} ms", RESPONSE_MAX.as_millis()),
-                "check that the store is running at its endpoint, and the routes and firewalls in between",
-            )),
-        }
+/// Sends one request, and returns its error unless that comes from a wrong setting.
+pub(super) async fn outage_of(store: &dyn ObjectStore, kind: RequestKind, env: &Env) -> Option<Problem> {
+    match try_request(store, kind, env).await {
+        Some(response) => response.err().filter(advice::is_outage).map(|error| advice::problem(&error)),
+        None => Some(Problem::new(
+            format!("no response within {} ms", RESPONSE_MAX.as_millis()),
+            "check that the store is running at its endpoint, and the routes and firewalls in between",
+        )),
     }
+}
+
+/// `None` if the store does not respond in time.
+pub(super) async fn try_request(
+    store: &dyn ObjectStore,
+    kind: RequestKind,
+    env: &Env,
+) -> Option<object_store::Result<()>> {
+    let path = Path::from(format!("probe/{}", env.uuid().simple()));
+    let request = async {
+        if kind == RequestKind::Read {
+            return store.head(&path).await.map(drop);
+        }
+        store.put(&path, "towpath probe".into()).await?;
+        // Nothing reads what is left under `probe/`.
+        let _ = store.delete(&path).await;
+        Ok(())
+    };
+    timeout(RESPONSE_MAX, request).await.ok()
 }

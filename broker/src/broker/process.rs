@@ -30,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Process {
     config: BrokerConfig,
     env: Env,
-    store: OpenStore,
+    pub store: OpenStore,
     peers: Option<Arc<dyn Transport>>,
     membership: Arc<Membership>,
     /// At least one.

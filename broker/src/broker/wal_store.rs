@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use towpath_env::{Env, Problem};
+use towpath_shared_log::StoreRole;
 
 use crate::metadata::Image;
 use crate::storage::{ObjectMetrics, OpenWalStore, StorageConfig, StorePrices, Stores, WalKind};
@@ -33,14 +34,18 @@ pub(super) fn check_setting(config: &StorageConfig, store_url: &str) -> Result<(
     Err(Problem::new(format!("wal_store: {url} {cause}"), fix))
 }
 
-pub(super) async fn claim(config: &StorageConfig, stores: &Stores, image: &Image) -> Result<(), Problem> {
-    let Some(url) = config.wal_store.as_deref() else { return Ok(()) };
+pub(super) async fn claim(
+    url: &str,
+    config: &StorageConfig,
+    stores: &Stores,
+    image: &Image,
+) -> Result<(), Problem> {
     let in_store = || image.wals.values().filter(|wal| wal.stores.current.as_deref() == Some(url));
-    let is_known = in_store().next().is_some();
+    let has_wals = in_store().next().is_some();
     // After a clean stop, the previous main store needs nothing from the WAL store.
-    stores.require_original(url, is_known && in_store().all(|wal| wal.sealed_by.is_some())).await?;
+    stores.require_original(url, has_wals && in_store().all(|wal| wal.sealed_by.is_some())).await?;
     let probed = towpath_shared_log::probe(&stores.at(Some(url)).await?, &stores.env).await;
-    probed.map_err(|error| error.problem().within(format!("the WAL store {url}")))?;
+    probed.map_err(|error| StoreRole::Wal.adapt(error.problem()).within(format!("the WAL store {url}")))?;
     // A broker that finds another folder or bucket under the same URL could never take over from the others.
     for (&node_id, wal) in image.wals.iter() {
         let is_in_use = wal.sealed_by.is_none() && (node_id == config.node_id || image.is_serving(node_id));
@@ -49,6 +54,7 @@ pub(super) async fn claim(config: &StorageConfig, stores: &Stores, image: &Image
         }
     }
     // An empty mount point must not become the store, because the next mount would hide the WALs in it.
+    let is_known = image.wal_stores().contains(url);
     if is_known && !config.wal_accept_loss && !stores.is_claimed(url, image.store_id).await? {
         return Err(Problem::new(
             format!("the WAL store {url} no longer contains the objects of this cluster"),

@@ -155,7 +155,11 @@ pub fn run(arguments: Arguments) -> ExitResult {
 /// The failure of a broker that stopped by itself.
 pub fn stopped_itself(which: &str, failed: &Failed) -> Failure {
     let kind = match failed {
-        Failed::Wal(_) | Failed::DeclaredDown | Failed::Start(_) | Failed::Store(_) => "store",
+        Failed::Wal(_)
+        | Failed::DeclaredDown
+        | Failed::WalStoreReturned
+        | Failed::Start(_)
+        | Failed::Store(_) => "store",
         Failed::Panicked(_) => "bug",
     };
     Failure::new(kind, failed.problem().within(format!("{which} shut down")), exit::FAILED)

@@ -59,8 +59,16 @@ impl Bucket {
         let store = FaultyStore::new(self.objects.clone(), self.env.clone(), faults);
         let open_wal = opening(FaultyStore::new(self.wal_objects.clone(), self.env.clone(), NEAR));
         let endpoint = Arc::new(Endpoint::plaintext(config.listen));
-        let (registry, opened) =
-            (Registry::new(), OpenStore { url, client: store.clone(), wal_client: None, open_wal });
+        let (registry, opened) = (
+            Registry::new(),
+            OpenStore {
+                url,
+                client: store.clone(),
+                wal_client: None,
+                open_wal,
+                start: crate::broker::Start::OfProcess,
+            },
+        );
         let shared = open(config, opened, None, Arc::default(), self.env.clone(), &[endpoint], &registry)
             .boxed()
             .await

@@ -76,7 +76,7 @@ impl Stores {
     pub async fn renew_claim(&self, url: &str) -> Result<(), Problem> {
         let Some(bucket) = self.main_bucket.clone() else { return Ok(()) };
         let store = self.at(Some(url)).await?;
-        let marker_prefix = format!("wal-claims/{:08x}-", crc32c::crc32c(url.as_bytes()));
+        let marker_prefix = marker_prefix(url);
         let marker_key = format!("{marker_prefix}{}", self.env.uuid());
         // A late repetition of an unconditional put would change the attributes.
         self.create_in(&self.main, url, &marker_key, url.to_owned().into()).await?;
@@ -94,9 +94,22 @@ impl Stores {
         Ok(())
     }
 
-    async fn delete_old_markers(&self, prefix: &str) -> Result<(), StoreError> {
+    /// Whether a broker has started with this WAL store. The metadata names a store only while it may have slots.
+    pub async fn was_ever_claimed(&self, url: &str) -> Result<bool, Problem> {
+        let prefix = marker_prefix(url);
+        let markers =
+            retry(&self.env, RETRIES, || attempt(url, SMALL_TIMEOUT, self.markers(&prefix))).await?;
+        Ok(!markers.is_empty())
+    }
+
+    async fn markers(&self, prefix: &str) -> Result<Vec<ObjectMeta>, StoreError> {
         let mut markers: Vec<_> = self.main.list(Some(&Path::from("wal-claims"))).try_collect().await?;
         markers.retain(|marker| marker.location.as_ref().starts_with(prefix));
+        Ok(markers)
+    }
+
+    async fn delete_old_markers(&self, prefix: &str) -> Result<(), StoreError> {
+        let markers = self.markers(prefix).await?;
         for marker in old_markers(markers) {
             self.main.delete(&marker.location).await?;
         }
@@ -119,6 +132,10 @@ impl Stores {
         let found = retry(&self.env, RETRIES, || attempt(url, SMALL_TIMEOUT, head())).await?;
         Ok(found.as_ref().map(attributes_of))
     }
+}
+
+fn marker_prefix(url: &str) -> String {
+    format!("wal-claims/{:08x}-", crc32c::crc32c(url.as_bytes()))
 }
 
 /// What a copy of the object does not keep.

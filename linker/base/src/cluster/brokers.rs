@@ -241,6 +241,12 @@ pub fn wal_findings(status: &BrokersStatus) -> Vec<Problem> {
                 "replace the budget with storage.wal_batching_delay_ms, or raise the producer's batch.size",
             )
         }));
+        findings.extend(wal.lost_store.iter().map(|url| {
+            Problem::new(
+                format!("broker {id} writes its WAL to the main store, which is slower, since {url} has failed"),
+                "the broker returns once that store has worked for five minutes; if it is gone for good, change wal_store",
+            )
+        }));
         findings.extend(wal.is_switch_pending.then(|| {
             Problem::new(
                 format!("the WAL of broker {id} is still in its previous store"),

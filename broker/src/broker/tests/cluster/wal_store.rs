@@ -75,6 +75,13 @@ fn empty(store: &InMemory) {
     names(store, "").iter().for_each(|name| store.delete(name).now_or_never().unwrap().unwrap());
 }
 
+/// How many brokers serve with their WAL in this store.
+fn brokers_with(world: &World, wal_store: Option<&str>) -> usize {
+    let hosts = world.network.hosts.lock();
+    let storages = hosts.values().map(|(_, broker)| &broker.partitions.shared);
+    storages.filter(|storage| storage.wal_store.as_deref() == wal_store && !storage.wal.has_failed()).count()
+}
+
 fn restart(world: &mut World, node_id: i32) {
     world.stop(node_id);
     world.start_all(node_id..=node_id);
@@ -134,12 +141,69 @@ fn brokers_that_outlive_the_wal_store_lose_nothing() {
         // The store is destroyed, and the operator removes `wal_store`.
         world.processes.values().for_each(|process| process.wal_store.set_faults(UNAVAILABLE));
         empty(&world.wal_objects);
-        world.until("no broker serves", |world| world.network.hosts.lock().is_empty());
+        world.until("all brokers use the main store", |world| brokers_with(world, None) == 3);
         (1..=3).for_each(|node_id| world.stop(node_id));
         assert!(failed_start(world, 1).contains("no longer contains"));
         world.config.wal_store = None;
         world.start_all(1..=3);
     });
+}
+
+#[test]
+fn brokers_continue_on_the_main_store_and_return_one_at_a_time() {
+    let mut world = cluster(Some(URL));
+    let silent = Faults { silences: 1_000, ..NEAR };
+    under_load(&mut world, |world, history| {
+        world.processes.values().for_each(|process| process.wal_store.set_faults(silent));
+        let took = world.until("all brokers use the main store", |world| brokers_with(world, None) == 3);
+        assert!(took < ms(20_000), "{took:?}");
+        await_progress(world, history);
+        assert_eq!(world.broker(1).wal_status().unwrap().lost_store.as_deref(), Some(URL));
+
+        // A pod is replaced during the outage.
+        world.kill(2);
+        world.start(2);
+        world.processes[&2].wal_store.set_faults(silent);
+        world.until("the new process serves", |world| brokers_with(world, None) == 3);
+    });
+    world.tick = ms(50);
+    world.processes.values().for_each(|process| process.wal_store.set_faults(NEAR));
+    world.run_for(ms(280_000));
+    assert_eq!(brokers_with(&world, None), 3, "the store may still flap");
+    world.until("all brokers have returned", |world| {
+        assert!(world.network.hosts.lock().len() >= 2);
+        brokers_with(world, Some(URL)) == 3
+    });
+    assert_eq!(world.broker(1).wal_status().unwrap().lost_store, None);
+    world.until("only the takeover's fence is in the main store", |world| {
+        names(&world.objects, "wal").len() <= 1
+    });
+    assert_eq!(findings(&mut world), []);
+}
+
+#[test]
+fn a_single_broker_does_not_return_to_a_full_store_and_survives_a_second_failure_after_a_crash() {
+    let mut world = World::new(1);
+    (world.tick, world.config.cluster, world.config.wal_store) = (ms(50), None, Some(URL.to_owned()));
+    world.start_all(1..=1);
+    world.run(async |mut client| client.create_topic("events", 1, &[]).await);
+    world.processes[&1].wal_store.set_faults(Faults { quota_bytes: Some(0), ..NEAR });
+    world.spawn(async |mut client| {
+        client.produce("events", 0, BatchBuilder::new(0), 7).await;
+    });
+    world.until("the broker uses the main store", |world| brokers_with(world, None) == 1);
+    let epoch = world.broker(1).partitions.shared.epoch;
+    world.run_for(ms(400_000));
+    assert_eq!(world.broker(1).partitions.shared.epoch, epoch);
+
+    world.kill(1);
+    world.start_all(1..=1);
+    world.run_for(ms(60_000));
+    world.stop(1);
+    world.start(1);
+    world.processes[&1].wal_store.set_faults(UNAVAILABLE);
+    world.until("the broker serves", |world| brokers_with(world, None) == 1);
+    world.run(async |mut client| client.produce("events", 0, BatchBuilder::new(0), 7).await);
 }
 
 #[test]

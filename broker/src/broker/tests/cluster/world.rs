@@ -312,6 +312,7 @@ async fn main(
             client: Arc::new(StoreClient::new(store, network.clone(), host)),
             wal_client,
             open_wal,
+            start: crate::broker::Start::OfProcess,
         },
     );
     let started = process::Process::new(config, store, peers, env, endpoints).start().boxed();
