@@ -175,9 +175,13 @@ fn brokers_continue_on_the_main_store_and_return_one_at_a_time() {
         brokers_with(world, Some(URL)) == 3
     });
     assert_eq!(world.broker(1).wal_status().unwrap().lost_store, None);
-    world.until("only the takeover's fence is in the main store", |world| {
-        names(&world.objects, "wal").len() <= 1
-    });
+    world.run_for(ms(10_000));
+    let left = names(&world.objects, "wal");
+    let is_fence = |name: &object_store::path::Path| name.as_ref().starts_with("wal/2/");
+    assert!(
+        left.len() <= 2 && left.iter().all(is_fence),
+        "only the fences of the killed broker stay: {left:?}"
+    );
     assert_eq!(findings(&mut world), []);
 }
 
