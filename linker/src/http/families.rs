@@ -95,15 +95,15 @@ pub async fn status(
     State(shared): State<Shared>,
     Path(family): Path<String>,
 ) -> Result<Json<FamilyStatus>, Refusal> {
-    /// Right after a start, groups would be shown without positions. A cluster that is away delays the answer
-    /// by this much.
-    const FIRST_LOOK_MAX: Duration = Duration::from_secs(1);
+    /// Right after a start, groups would be shown without their offsets and holds. On a busy machine, the first poll
+    /// takes more than a second. An unreachable cluster delays the response by this much.
+    const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(5);
     if let Some(ended) = shared.service.ended_family(&family, &shared.service.outages()) {
         return Ok(Json(ended));
     }
     let running = running(&shared, &family)?;
-    let looks: Vec<_> = running.movers.values().map(|mover| mover.first_poll()).collect();
-    let _ = tokio::time::timeout(FIRST_LOOK_MAX, join_all(looks)).await;
+    let polls: Vec<_> = running.movers.values().map(|mover| mover.first_poll()).collect();
+    let _ = tokio::time::timeout(FIRST_POLL_TIMEOUT, join_all(polls)).await;
     Ok(Json(status::family(&running)))
 }
 
