@@ -36,8 +36,9 @@ steps:
   - produce: { on: legacy, topic: views, as: third, records: { count: 100, seed: 3, bytes_max: 200, now: true } }
   - expect_delivered: { consumers: [old, bundled, returned], loads: [first, second, third], renumbered: true, repeats: none }
   - towpath: { run: "complete views --accept no-stop --accept strays --when-ready=1m" }
+  # Once the service notices that the source has stopped, the report cannot rule out late writes.
+  - shell: { run: "$TOWPATH evidence report --service http://${service.http} --trust towpath-data/service/signing-key.pub.pem | tee report; grep -E 'views@1 +300 +0 ' report; grep -E 'views +600 +0 ' report" }
   - stop: target
   - towpath: { run: "migrate back/views.yaml", says: ["views is already completed"] }
-  - shell: { run: "$TOWPATH evidence report --service http://${service.http} --trust towpath-data/service/signing-key.pub.pem | tee report; grep -E 'views@1 +300 +0 ' report; grep -E 'views +600 +0 ' report" }
   - shell: { run: "kill $(cat service.pid)" }
   - await_command: { name: second_service }
