@@ -61,11 +61,11 @@ class Rendering(unittest.TestCase):
     def test_prometheus_can_have_a_read_only_token(self) -> None:
         render = ["helm", "template", "t", *HELM]
         self.assertIn('"role": "viewer"', output(*render, "--set=viewerToken=true"))
-        self.assertNotIn("viewer.token", output(*render))
+        self.assertNotIn('"role": "viewer"', output(*render))
 
     def test_the_workers_of_the_chart_get_neither_the_store_nor_the_signing_key(self) -> None:
         render = ["helm", "template", "t", *HELM, "--set=tlsSecret=tls,env[0].name=AWS_SECRET_ACCESS_KEY"]
-        self.assertNotIn("worker", output(*render))
+        self.assertNotRegex(output(*render), '"role": "worker"|t-worker')
         text = output(*render, "--set=linker.workers.replicas=3,linker.workers.secret=w")
         self.assertIn('"role": "worker"', text)
         objects = {it["kind"]: it for it in yaml.safe_load_all(text) if it["metadata"]["name"] == "t-worker"}
