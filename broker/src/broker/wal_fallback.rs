@@ -65,7 +65,8 @@ pub(super) async fn claim_or_fall_back(
     Ok(StorageConfig { wal_store: None, lost_wal_store: Some(url), ..config })
 }
 
-/// A store that no broker has used is more likely misspelled than lost. An unsealed WAL there has acknowledged records.
+/// A store that no broker has used is more likely misspelled than lost. An unsealed WAL there has acknowledged records,
+/// which an outage must not give up, even if the operator has accepted the loss of a damaged slot.
 async fn can_do_without(
     url: &str,
     config: &StorageConfig,
@@ -73,7 +74,7 @@ async fn can_do_without(
     image: &Image,
 ) -> Result<bool, Problem> {
     let own = image.wal(config.node_id).filter(|wal| wal.stores.current.as_deref() == Some(url));
-    if own.is_some_and(|wal| wal.sealed_by.is_none()) && !config.wal_accept_loss {
+    if own.is_some_and(|wal| wal.sealed_by.is_none()) {
         return Ok(false);
     }
     Ok(image.wal_stores().contains(url) || stores.was_ever_claimed(url).await?)
