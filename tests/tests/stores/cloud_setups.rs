@@ -39,6 +39,9 @@ fn issue(request: &str) -> (u16, String) {
         "/v1/token" => {
             (200, r#"{"access_token":"federated","token_type":"Bearer","expires_in":3600}"#.into())
         }
+        _ if request.contains("Credential=REVOKED/") => {
+            (403, "<Error><Code>InvalidClientTokenId</Code></Error>".into())
+        }
         _ if request.contains("GetCallerIdentity") => {
             (200, "<Arn>arn:aws:sts::1:assumed-role/node/i-1</Arn>".into())
         }
@@ -253,6 +256,15 @@ async fn doctor_names_the_identity_of_each_store_and_tries_its_requests() {
     let broker = cloud.broker("--store s3://bucket/shop --wal-store s3://bucket/wal", &of_broker).await;
     let vault = BucketMock::start(Rules { demands_kms: true, ..Rules::default() }).unwrap();
     cloud.write("service.yaml", &service_config("s3://bucket/service", &broker).to_string());
+    let revoked = [("AWS_ACCESS_KEY_ID", "REVOKED"), ("AWS_SECRET_ACCESS_KEY", "s")];
+    let result = cloud.towpath("doctor --config service.yaml", &revoked, LIMIT).await;
+    let mut checks = result["checks"].as_array().unwrap().iter();
+    let identity = checks.find(|found| found["subject"] == "store" && found["check"] == "identity").unwrap();
+    assert!(
+        identity["result"] == "fail" && identity.to_string().contains("InvalidClientTokenId"),
+        "{identity}"
+    );
+
     let variables = [("BACKUP_TO", "s3://vault/shop"), ("TOWPATH_BACKUP_AWS_ENDPOINT_URL", &vault.url)];
     let result = cloud.towpath("doctor --config service.yaml", &variables, LIMIT).await;
     for (subject, check, verdict, text) in [

@@ -14,6 +14,8 @@ use super::location::REGION;
 use super::{Connector, http, without_credentials};
 
 const DEFAULT_REGION: &str = "us-east-1";
+/// The errors with which STS rejects the key itself.
+const INVALID_KEY_CODES: [&str; 3] = ["InvalidClientTokenId", "SignatureDoesNotMatch", "ExpiredToken"];
 
 /// The client of `bucket`. Sends nothing yet.
 pub(super) fn client(
@@ -71,11 +73,17 @@ pub(super) async fn identity(environment: &[(String, String)]) -> Result<String,
     let has_sts = endpoint_variable(&variables).is_none() || variables.get("AWS_ENDPOINT_URL_STS").is_some();
     let chain = Chain::new(variables, Env::real());
     let credential = chain.credential().await.map_err(without_credentials)?;
-    // A private network may reach S3, but not STS.
-    if has_sts && let Ok(Some(arn)) = chain.caller(&credential).await {
-        return Ok(format!("{arn}, which is {}", credential.identity));
+    if has_sts {
+        match chain.caller(&credential).await {
+            Ok(Some(arn)) => return Ok(format!("{arn}, which is {}", credential.identity)),
+            Err(error) if INVALID_KEY_CODES.iter().any(|code| error.message.contains(code)) => {
+                return Err(Problem::new(error.message, "replace the key, and check this machine's clock"));
+            }
+            // A private network may reach S3, but not STS, and the STS of another store may lack this request.
+            Ok(None) | Err(_) => {}
+        }
     }
-    Ok(credential.identity)
+    Ok(format!("{}; only the probe shows whether the store accepts it", credential.identity))
 }
 
 /// Applies the variables that `object_store` knows, such as those for encryption.
