@@ -90,17 +90,21 @@ pub(super) async fn await_return(broker: &Shared) {
     loop {
         broker.env.sleep(CHECK_INTERVAL).await;
         let (image, now) = (broker.metadata.image(), broker.env.elapsed());
-        let earlier_brokers = image.members().filter(|(other, _)| *other < config.node_id).count();
-        let is_due = now >= stable_since + STABLE_FOR + RETURN_SPACING * earlier_brokers as u32;
-        let mut is_usable = accepts_writes(url, &storage.stores, &image).await;
-        if is_usable && is_due {
-            // The start would fall back again if any of its checks failed.
-            is_usable = wal_store::claim(url, &config, &storage.stores, &image).await.is_ok();
-        }
-        let is_settled = absences.observe(&broker.metadata.image(), now);
-        if !is_usable {
+        let earlier_brokers =
+            image.members().filter(|(other, _)| *other < config.node_id && image.is_up(*other));
+        let is_due = now >= stable_since + STABLE_FOR + RETURN_SPACING * earlier_brokers.count() as u32;
+        let is_settled = absences.observe(&image, now);
+        if !accepts_writes(url, &storage.stores, &image).await {
             stable_since = broker.env.elapsed();
-        } else if is_due && is_settled {
+            continue;
+        }
+        if !is_due || !is_settled {
+            continue;
+        }
+        // The start would fall back again if any of its checks failed.
+        if wal_store::claim(url, &config, &storage.stores, &image).await.is_err() {
+            stable_since = broker.env.elapsed();
+        } else if absences.observe(&broker.metadata.image(), broker.env.elapsed()) {
             return;
         }
     }

@@ -211,6 +211,26 @@ fn a_single_broker_does_not_return_to_a_full_store_and_survives_a_second_failure
 }
 
 #[test]
+fn an_accepted_loss_does_not_give_up_a_wal_whose_store_is_only_unavailable() {
+    let mut world = World::new(1);
+    (world.tick, world.config.cluster, world.config.wal_store) = (ms(50), None, Some(URL.to_owned()));
+    world.start_all(1..=1);
+    world.run(async |mut client| {
+        client.create_topic("events", 1, &[]).await;
+        client.produce("events", 0, BatchBuilder::new(0), 7).await;
+    });
+    world.kill(1);
+    world.config.accept_wal_loss = true;
+    world.start(1);
+    world.processes[&1].wal_store.set_faults(UNAVAILABLE);
+    world.run_for(ms(180_000));
+    assert!(!world.network.hosts.lock().contains_key(&1), "the broker serves without its WAL");
+    world.kill(1);
+    world.start_all(1..=1);
+    assert_eq!(world.run(async |mut client| client.read_all("events", 0).await).len(), 1);
+}
+
+#[test]
 fn a_slow_wal_store_is_not_lost() {
     under_load(&mut cluster(Some(URL)), |world, _| {
         let epochs = |world: &World| [1, 2, 3].map(|node_id| world.broker(node_id).partitions.shared.epoch);
