@@ -135,7 +135,7 @@ impl ErasureCheck<'_> {
                     )
                 },
             ));
-            details.push("not searched: versions and soft-deleted objects of the bucket, incomplete uploads, and partly overwritten WAL entries".into());
+            details.push("not searched: versions and soft-deleted objects of the bucket and of expired backups, incomplete uploads, and partly overwritten WAL entries".into());
         } else {
             details.push("Kafka does not expose its files: replicas, deleted segments and tiered copies were not searched".into());
         }
