@@ -19,6 +19,7 @@ use reqwest::Certificate;
 use ring::{digest, hmac};
 use serde_json::Value;
 use tokio::time::Instant;
+use towpath_env::with_causes;
 use url::{Host, Url};
 
 use crate::{Error, ErrorKind, Variables};
@@ -230,16 +231,6 @@ fn rejection(address: &str, status: StatusCode, body: &str, sent: &[u8]) -> Fail
 /// The text of the first XML element with this name.
 pub(crate) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim())
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    for cause in std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
 }
 
 /// Runs a command that prints credentials.

@@ -26,7 +26,7 @@ use uuid::Uuid;
 
 use bulk::Bulk;
 
-pub use problem::Problem;
+pub use problem::{Problem, with_causes};
 
 /// Clock and randomness of one process, cheap to clone.
 ///

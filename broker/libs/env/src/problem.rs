@@ -47,6 +47,17 @@ impl fmt::Display for Problem {
 
 impl std::error::Error for Problem {}
 
+/// The text of an error, followed by each cause that adds something to it.
+pub fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

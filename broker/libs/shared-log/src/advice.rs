@@ -4,7 +4,7 @@ use std::error::Error;
 
 use object_store::Error as ObjectError;
 use towpath_credentials::{Error as CredentialsError, ErrorKind};
-use towpath_env::Problem;
+use towpath_env::{Problem, with_causes};
 
 /// The cause, as far as the store's error reveals it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,17 +206,7 @@ fn status(text: &str) -> Option<&str> {
 
 /// The messages of the error and of all its sources: "connection refused" is in the innermost one.
 pub(crate) fn with_sources(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut below = error.source();
-    while let Some(source) = below {
-        let more = source.to_string();
-        if !text.contains(&more) {
-            text.push_str(": ");
-            text.push_str(&more);
-        }
-        below = source.source();
-    }
-    text.replace("&#39;", "'").replace("&apos;", "'")
+    with_causes(error).replace("&#39;", "'").replace("&apos;", "'")
 }
 
 fn cause(error: &ObjectError) -> Cause {

@@ -1,11 +1,11 @@
 //! HTTP requests to the services that issue credentials. They use the proxy that `HTTPS_PROXY`, `HTTP_PROXY`
 //! and `NO_PROXY` select.
 
-use std::error::Error;
 use std::time::Duration;
 
 use openssl::x509::X509;
 use reqwest::{RequestBuilder, StatusCode, Url};
+use towpath_env::with_causes;
 
 use crate::client::{ClientError, tls};
 
@@ -55,12 +55,4 @@ pub(super) async fn send(
 /// The URL without its user and query, which may be secret.
 pub(super) fn public(url: &Url) -> String {
     format!("{}{}", url.origin().ascii_serialization(), url.path())
-}
-
-fn with_causes(error: &dyn Error) -> String {
-    let causes = std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string);
-    causes.fold(
-        error.to_string(),
-        |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") },
-    )
 }
