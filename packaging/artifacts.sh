@@ -16,7 +16,7 @@ stage() {
     (cd docs && git ls-files -z | xargs -0 cp --parents --no-preserve=mode -t "$doc")
     find "$doc" -name '*.md' -exec sed -i 's|](docs/|](|g; s|\.\./CHANGELOG\.md|CHANGELOG.md|g' {} +
     # A link to a source file becomes plain text.
-    find "$doc" -name '*.md' -exec sed -Ei 's#\[([^][]*)]\((\.\./)+(broker|dashboards|linker|packaging|plans|tests|ARCHITECTURE|CONTRIBUTING|README)[./][^)]*\)#\1#g' {} +
+    find "$doc" -name '*.md' -exec sed -Ei 's#\[([^][]*)]\((\.\./)+(broker|cli|dashboards|libs|linker|packaging|plans|tests|ARCHITECTURE|CONTRIBUTING|README)[./][^)]*\)#\1#g' {} +
     cp -r "$work/manual" "$doc/html"
     python3 packaging/licenses.py "$2" "$doc"
 }

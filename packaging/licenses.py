@@ -44,7 +44,7 @@ def standard_texts(terms: str, rust_docs: Path) -> list[Path]:
 
 def main(features: str, folder: Path) -> None:
     def cargo(*arguments: str) -> str:
-        selection = ["--locked", "--manifest-path=linker/cli/Cargo.toml", f"--features={features}"]
+        selection = ["--locked", "--manifest-path=cli/Cargo.toml", f"--features={features}"]
         return subprocess.check_output(["cargo", "--quiet", *arguments, *selection], text=True)
 
     rust_docs = Path(subprocess.check_output(["rustc", "--print=sysroot"], text=True).strip(), "share/doc/rust")

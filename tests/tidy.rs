@@ -593,10 +593,11 @@ fn only_one_file_of_the_linking_service_sends_requests_that_can_remove_records()
     let mut senders = product_sources();
     senders.retain(|file| {
         let sends = |line: &str| REQUESTS.iter().any(|request| line.contains(request));
-        file.path.starts_with("linker/") && file.product_lines().iter().any(|(_, line)| sends(line))
+        (file.path.starts_with("linker/") || file.path.starts_with("cli/"))
+            && file.product_lines().iter().any(|(_, line)| sends(line))
     });
     let paths = Vec::from_iter(senders.iter().map(|file| file.path.as_str()));
-    assert_eq!(paths, ["linker/base/src/cluster/removal.rs", "linker/cli/src/demo/clusters.rs"]);
+    assert_eq!(paths, ["cli/src/demo/clusters.rs", "linker/base/src/cluster/removal.rs"]);
 }
 
 #[test]
@@ -629,13 +630,24 @@ fn unkept_crates_stay_behind_one_file() {
         files.filter(|file| file.text.lines().any(imports)).map(|file| file.path).collect()
     };
     assert!(users("sled").len() <= 1, "sled is used by {:?}", users("sled"));
-    let retry = BTreeSet::from(["broker/libs/env/src/retry.rs".to_owned()]);
+    let retry = BTreeSet::from(["libs/env/src/retry.rs".to_owned()]);
     assert!(users("backoff").is_subset(&retry), "backoff is used by {:?}", users("backoff"));
 }
 
 #[test]
 fn the_repository_has_exactly_its_folders() {
-    let expected = ["broker", "dashboards", "docs", "linker", "offset-map", "packaging", "plans", "tests"];
+    let expected = [
+        "broker",
+        "cli",
+        "dashboards",
+        "docs",
+        "libs",
+        "linker",
+        "offset-map",
+        "packaging",
+        "plans",
+        "tests",
+    ];
     let folders: BTreeSet<String> = tracked()
         .iter()
         .filter_map(|file| Some(file.path.split_once('/')?.0.to_owned()))

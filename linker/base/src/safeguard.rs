@@ -1,7 +1,7 @@
 //! The safeguards of the move protocol. The simulation switches each one off, to show that it notices the
 //! absence. Without a simulator, which only a test binary can install, all of them are on.
 
-/// `tests/tests/simulation/safeguards.rs` names the faults or the case that make each one necessary.
+/// `tests/integration/simulation/safeguards.rs` names the faults or the case that make each one necessary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Safeguard {
     /// Members commit and give up their partitions before the holder removes them.

@@ -1,5 +1,5 @@
 claim: A broker that is killed twenty times under load from an idempotent producer keeps every acknowledged record, once and in order.
-tier: all   # the full tier kills the broker in tests/stores
+tier: all   # the full tier kills the broker in tests/integration/stores
 matrix: { wal: [disk, object] }
 timeout_s: 300
 nodes:
