@@ -63,13 +63,13 @@ pub fn broker_page() -> String {
         "sources": { "NAME": { "bootstrap": "" } },
     });
     let config: BrokerConfig = serde_json::from_value(minimal).unwrap();
-    page("broker/src/config.rs", "BrokerConfig", &json!(config), &BROKER_COMMON)
+    page("broker/src/config/mod.rs", "BrokerConfig", &json!(config), &BROKER_COMMON)
 }
 
 pub fn service_page() -> String {
     let minimal = json!({ "clusters": { "NAME": { "bootstrap": "" } }, "store": "", "data": "" });
     let config: ServiceConfig = serde_json::from_value(minimal).unwrap();
-    page("linker/base/src/config.rs", "ServiceConfig", &json!(config), &SERVICE_COMMON)
+    page("linker/base/src/config/mod.rs", "ServiceConfig", &json!(config), &SERVICE_COMMON)
 }
 
 fn page(file: &str, name: &str, defaults: &Value, common_keys: &[&str]) -> String {

@@ -5,7 +5,7 @@
 //!
 //! A migration (`towpath migrate`) is an armed move with several [`stages`]; [`start`] creates it.
 //! Beside its stages, it may cut the producers over [`early`], and lets a group [`follow`] its instances.
-//! The CLI links the plans first, in `cli/src/commands/migrate.rs`. A migration never runs `complete`.
+//! The CLI links the plans first, in `cli/src/commands/migrate/mod.rs`. A migration never runs `complete`.
 //!
 //! [`waves`] schedules the groups of every move of a whole family, armed or not. [`pacing`] limits the
 //! concurrent work of all families.

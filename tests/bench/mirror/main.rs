@@ -4,31 +4,24 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::print_stdout, reason = "the figures are this command's result")]
 
-#[path = "mirror/case.rs"]
 mod case;
-#[path = "mirror/catch_up.rs"]
 mod catch_up;
-#[path = "mirror/contender.rs"]
 mod contender;
-#[path = "mirror/delay.rs"]
 mod delay;
+#[path = "../distant.rs"]
 mod distant;
-#[path = "mirror/events.rs"]
 mod events;
-#[path = "mirror/forward.rs"]
 mod forward;
-#[path = "mirror/guest.rs"]
 mod guest;
-#[path = "mirror/lag.rs"]
 mod lag;
-#[path = "mirror/load.rs"]
 mod load;
-#[path = "mirror/network.rs"]
 mod network;
+#[path = "../orders.rs"]
 mod orders;
+#[path = "../proc.rs"]
 mod proc;
+#[path = "../service_table.rs"]
 mod service_table;
-#[path = "mirror/traffic.rs"]
 mod traffic;
 
 use anyhow::Result;
