@@ -16,7 +16,7 @@ use towpath_wire::client::admin::list_groups;
 
 use crate::family::Families;
 use crate::handles::Handles;
-use crate::link::admission::ListedAccounts;
+use crate::link::access::admission::ListedAccounts;
 use crate::starvation;
 use crate::tasks::Tasks;
 

@@ -9,7 +9,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use towpath_broker::Broker;
 use towpath_env::Env;
-use towpath_linker::link::follow::{
+use towpath_linker::link::topics::sync::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
 use towpath_linker_base::cluster::Cluster;

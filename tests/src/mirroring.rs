@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker::link::follow::{Follow, TopicSelection};
+use towpath_linker::link::topics::sync::{Follow, TopicSelection};
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::config::Limits;
 use towpath_linker_base::metrics::LinkMetrics;

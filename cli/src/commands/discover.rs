@@ -17,7 +17,7 @@ use towpath_linker::discovery::{
     ScanHooks, ScanOptions, ScanProgress, UNNAMED_TARGET, discovery, only_other_cluster, query_target, scan,
     scan_client, target_facts,
 };
-use towpath_linker::link::rights::known_principal;
+use towpath_linker::link::access::permissions::known_principal;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::discovery::{EstateChange, GroupingOptions, Inventory, TargetFacts, changes, plan_file};

@@ -12,7 +12,7 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Table, Width, presets};
 use serde_json::{Value, json};
 use towpath_api::exit;
 use towpath_env::{Env, Problem};
-use towpath_linker::link::strimzi::{kafka_topics, kafka_users};
+use towpath_linker::link::access::strimzi::{kafka_topics, kafka_users};
 use towpath_linker::load;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::ServiceConfig;

@@ -18,7 +18,7 @@ use towpath_wire::client::ClientError;
 use towpath_wire::private::MIRROR_APPEND;
 
 use super::{Claims, RESPONSE_MAX};
-use crate::link::topic_claims::{
+use crate::link::topics::claims::{
     ClaimsByTopic, REJECTION_LASTS, TopicClaims, commit_claims, read_claims, rejects_claims,
 };
 

@@ -8,8 +8,8 @@ use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_plans::model::format_count;
 
-use crate::link::access::Compared;
-use crate::link::rights::describe_missing;
+use crate::link::access::permissions::describe_missing;
+use crate::link::access::sync::Compared;
 use crate::plan_check::Checked;
 use crate::supervisor::activate::short_hash;
 

@@ -13,7 +13,7 @@ use towpath_plans::model::{format_count, format_duration};
 use towpath_plans::{OperationKind, Plan};
 
 use crate::family::next_step::{alarm_wait, describe};
-use crate::link::rights::describe_missing;
+use crate::link::access::permissions::describe_missing;
 use crate::migration::start::changed_options;
 use crate::service::Service;
 use crate::supervisor::hold::UnheldMembers;

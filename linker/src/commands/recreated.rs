@@ -20,8 +20,8 @@ use towpath_wire::client::TopicPartition;
 
 use super::link_state_result;
 use crate::family::Running;
-use crate::link::adopt::partitions;
-use crate::link::linked_topics::BOTH_SIDES;
+use crate::link::topics::adopt::partitions;
+use crate::link::topics::linked::BOTH_SIDES;
 use crate::service::Service;
 
 /// How long the family may take to journal that the earlier topics' halts have ended.

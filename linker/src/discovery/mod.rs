@@ -43,8 +43,8 @@ pub use towpath_linker_base::config::DiscoveryConfig;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::{LinkerError, Side};
 
+use crate::link::access::permissions::{cluster_operations, principal};
 use crate::link::offsets::forecast::can_fill;
-use crate::link::rights::{cluster_operations, principal};
 use crate::producers::capacity::target_wal;
 
 /// The target's name in plans if no configuration names it.

@@ -15,7 +15,7 @@ use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{Broker, Client, ClientError, To, TopicPartition};
 
 use super::{Subject, clock, network};
-use crate::link::rights::principal;
+use crate::link::access::permissions::principal;
 
 /// The group coordinator timestamps its records with the broker's clock. Kafka has no request for the time.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -13,7 +13,7 @@ use towpath_plans::discovery::GroupForwarding;
 use towpath_plans::model::TopicSelector;
 
 use super::Subject;
-use crate::link::rights::{CheckedPermission, PermissionCheck};
+use crate::link::access::permissions::{CheckedPermission, PermissionCheck};
 
 const CHECK: &str = "permissions";
 

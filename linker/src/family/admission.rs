@@ -3,7 +3,7 @@
 use towpath_api::Wait;
 
 use crate::family::Running;
-use crate::link::admission::Admission;
+use crate::link::access::admission::Admission;
 
 impl Running {
     /// `None` until the first check has ended.

@@ -30,9 +30,9 @@ use towpath_plans::transition::{GroupMove, LinkRecord};
 
 use crate::connectors::Connectors;
 use crate::link::Link;
-use crate::link::access::Access;
-use crate::link::admission::AdmissionWatch;
-use crate::link::rights::Rights;
+use crate::link::access::admission::AdmissionWatch;
+use crate::link::access::permissions::Rights;
+use crate::link::access::sync::Access;
 use crate::moves::{Mover, OwningLinks};
 use crate::producers::Producers;
 use crate::starvation::StarvationWatch;

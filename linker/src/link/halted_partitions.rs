@@ -19,7 +19,7 @@ use towpath_plans::transition::Route;
 
 use super::Link;
 use super::alarms::with_other_partitions;
-use super::purges::relink_steps;
+use super::retention::purges::relink_steps;
 
 /// Which clients of the family's topics have moved.
 enum Phase {

@@ -1,52 +1,19 @@
 //! A link: the running mirror of one plan, and what diff, moves and status need of it.
 
 pub mod access;
-mod access_changes;
-pub mod admission;
-pub mod adopt;
 pub(crate) mod agreements;
 pub(crate) mod alarms;
-mod broker_defaults;
-mod config_alarms;
-mod config_changes;
-pub mod create;
-mod deletions;
-mod durability;
-pub mod follow;
-mod follow_awaited;
-mod follow_back;
-mod follow_configs;
-mod follow_deletions;
-mod follow_gone;
-mod follow_intent;
-pub mod follow_maps;
-mod follow_partitions;
+mod configs;
 pub mod halt;
 mod halted_partitions;
-pub(crate) mod linked_topics;
-mod logins;
-pub mod lost_store;
 pub mod mirror_maker;
-mod mutations;
-pub(crate) mod new_partitions;
 pub mod offsets;
 pub mod other_topics;
-pub(crate) mod producer_expiry;
-mod purge_evidence;
-mod purges;
-pub mod quotas;
 mod rejections;
-mod removals;
-mod restart_fence;
-mod restart_topic;
-mod restart_write_back;
-mod retained;
+pub mod restart;
 mod retention;
-pub mod rights;
-mod settings;
 pub(crate) mod start;
-pub mod strimzi;
-pub mod topic_claims;
+pub mod topics;
 
 use std::sync::Arc;
 
@@ -66,9 +33,9 @@ use towpath_plans::{Plan, PlanHash};
 use towpath_wire::client::OwnConnections;
 
 use crate::schemas::FamilySchemas;
-use follow::Follow;
+pub(crate) use configs::settings::are_set_by_link;
 use other_topics::OtherTopics;
-pub(crate) use settings::are_set_by_link;
+use topics::sync::Follow;
 
 /// One linked plan: its clusters, its mirror and its logs. State that only one job needs belongs to that
 /// job's type: `Diff`, `FamilyGroups`, `Producers`. Shared as `Arc<Link>`.

@@ -50,16 +50,18 @@ use crate::family::Families;
 use crate::family::name_switch::KEEPS_POSITION;
 use crate::family::unplanned::{self, planned_groups, unplanned_groups};
 use crate::handles::Handles;
-use crate::link::access::{Compared, Sides, groups_and_sinks, is_on_source, password_alarm};
-use crate::link::admission::{Admission, usage};
-use crate::link::adopt::{Content, content, is_replaceable};
-use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_STATE, WRITTEN_BACK};
-use crate::link::lost_store::LostCutover;
+use crate::link::access::admission::{Admission, usage};
+use crate::link::access::permissions::{
+    CheckedPermission, PermissionCheck, describe_missing, lacking, principal,
+};
+use crate::link::access::sync::{Compared, Sides, groups_and_sinks, is_on_source, password_alarm};
 use crate::link::mirror_maker::{RecentMirrorMakers, hidden_flows, is_mirrored_to};
 use crate::link::offsets::forecast::{Forecast, can_fill};
 use crate::link::other_topics::Listings;
-use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing, lacking, principal};
+use crate::link::restart::lost_store::LostCutover;
 use crate::link::start::StartResolver;
+use crate::link::topics::adopt::{Content, content, is_replaceable};
+use crate::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_STATE, WRITTEN_BACK};
 use crate::surveys::Surveys;
 
 /// A plan that may be linked, and the connections to its clusters.

@@ -17,8 +17,8 @@ use towpath_plans::transition::LinkState;
 use towpath_wire::client::ClusterMetadata;
 
 use crate::connectors::state_topics::state_topics;
-use crate::link::adopt::{Content, content};
 use crate::link::start::StartResolver;
+use crate::link::topics::adopt::{Content, content};
 
 pub(super) struct StartCheck<'a> {
     pub resolver: StartResolver<'a>,

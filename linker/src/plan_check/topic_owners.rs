@@ -14,13 +14,13 @@ use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, describe_topic_config
 use towpath_wire::private::MIRROR_APPEND;
 
 use super::ListedClusters;
-use crate::link::adopt::{Content, content};
 use crate::link::are_set_by_link;
-use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
-use crate::link::topic_claims::{
+use crate::link::topics::adopt::{Content, content};
+use crate::link::topics::claims::{
     ClaimsByTopic, chained_topics, opposed_by, opposing_links, owned_by, read_claims, rejects_claims,
     unmark_command,
 };
+use crate::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 
 /// `existing` are the plan's topics that the target has.
 ///

@@ -7,7 +7,7 @@ use towpath_plans::gates::{Permission, Risk};
 use towpath_plans::transition::MoveKind;
 
 use super::{Direct, Producers};
-use crate::link::rights::{CheckedPermission, PermissionCheck, describe_missing};
+use crate::link::access::permissions::{CheckedPermission, PermissionCheck, describe_missing};
 
 impl Producers {
     /// For the gate `permissions`.

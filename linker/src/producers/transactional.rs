@@ -18,7 +18,7 @@ use towpath_wire::client::{ClientError, TopicPartition};
 use towpath_wire::private::FORWARDED_ID_INFIX;
 
 use super::Producers;
-use crate::link::producer_expiry::producer_expiry_ms;
+use crate::link::offsets::producer_expiry::producer_expiry_ms;
 
 const TOPIC_CHECKS_PER_POLL: u32 = 2;
 /// Padding keeps one producer epoch for ten minutes.

@@ -22,7 +22,7 @@ use towpath_wire::client::{
 
 use super::batches::{DECODED_BYTES_MAX, decodable_bytes, decode};
 use super::connections::cluster_error;
-use crate::link::rights::principal;
+use crate::link::access::permissions::principal;
 
 /// The limit of a table whose file has no `bandwidth_max`.
 const BYTES_PER_S_DEFAULT: u64 = 100_000_000;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
 use towpath_env::Env;
-use towpath_linker::link::access::{Compared, Sides};
+use towpath_linker::link::access::sync::{Compared, Sides};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::acls::list_acls;
 use towpath_linker_base::config::Passwords;

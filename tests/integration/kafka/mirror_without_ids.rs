@@ -1,7 +1,7 @@
 //! A mirror of a topic that had no id when the link was made: its cluster spoke a protocol of before Kafka
 //! 2.8.
 
-use towpath_linker::link::follow::MIRROR_SOURCE_TOPIC;
+use towpath_linker::link::topics::sync::MIRROR_SOURCE_TOPIC;
 use towpath_tests::kafka::{KafkaOptions, Pool};
 use towpath_tests::mirroring::{Link, broker, connect, produce, same_bytes};
 use towpath_wire::client::TopicPartition;

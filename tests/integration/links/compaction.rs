@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::{Outcome, exit};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC};
+use towpath_linker::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC};
 use towpath_linker::producers::Direct;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;

@@ -56,7 +56,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_api::{OperationView, exit};
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker::link::follow::{
+use towpath_linker::link::topics::sync::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
 use towpath_linker::service::Service;

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use towpath_broker::Broker;
-use towpath_linker::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC};
+use towpath_linker::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC};
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_mirror::diff::{Compared, ComparisonLimits, PartitionRange};

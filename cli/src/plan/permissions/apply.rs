@@ -11,7 +11,7 @@ use serde_json::json;
 use towpath_api::{Activity, ConnectorsSeen, FamilyStatus, GroupStatus, ServiceStatus, StraysSeen, exit};
 use towpath_env::retry::{self, RetryPolicy};
 use towpath_env::{Env, Problem};
-use towpath_linker::link::rights::{Administrator, known_principal};
+use towpath_linker::link::access::permissions::{Administrator, known_principal};
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;

@@ -13,7 +13,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use towpath_api::exit;
 use towpath_env::Problem;
-use towpath_linker::link::rights::{is_grantable, known_principal, principal};
+use towpath_linker::link::access::permissions::{is_grantable, known_principal, principal};
 use towpath_linker_base::config::{ServiceConfig, WorkerConfig};
 use towpath_linker_mirror::diff::reader_name;
 use towpath_plans::acls::Operation;

@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde_json::json;
 use towpath_api::exit;
 use towpath_env::Problem;
-use towpath_linker::link::rights::known_principal;
+use towpath_linker::link::access::permissions::known_principal;
 use towpath_linker::tables::grant;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::gates::quoted;

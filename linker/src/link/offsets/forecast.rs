@@ -21,8 +21,8 @@ use towpath_wire::batch::views;
 use towpath_wire::client::admin::{OffsetSpec, committed, describe_topic_configs, read_batches};
 use towpath_wire::client::{Client, ClientError, ClusterMetadata, TopicPartition};
 
-use crate::link::producer_expiry::producer_expiry_ms;
-use crate::link::settings::{Configs, value};
+use super::producer_expiry::producer_expiry_ms;
+use crate::link::configs::settings::{Configs, value};
 
 /// The fetches that estimate the gaps of one topic.
 const SAMPLES: i64 = 8;

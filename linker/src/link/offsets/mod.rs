@@ -2,6 +2,7 @@
 
 mod filling;
 pub(crate) mod forecast;
+pub(crate) mod producer_expiry;
 mod readers;
 mod searches;
 mod segments;

@@ -13,8 +13,8 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_wire::client::Client;
 use towpath_wire::client::admin::{ConfigChange, ConfigSource, describe_topic_configs};
 
+use crate::link::configs::settings::Configs;
 use crate::link::rejections::is_rejection;
-use crate::link::settings::Configs;
 
 const KEY: &str = "segment.ms";
 /// Added to the topic's own value, or to 0 if it has none. So a restart can restore the value without any

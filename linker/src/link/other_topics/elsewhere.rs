@@ -13,8 +13,8 @@ use towpath_wire::private::{FamilyOwner, TopicUseRequest};
 
 use super::survey::{TopicListing, records_requests, topic_use};
 use crate::link::Link;
-use crate::link::follow::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
-use crate::link::settings::are_set_by_link;
+use crate::link::configs::settings::are_set_by_link;
+use crate::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
 
 /// The longest wait for another service's mirror to reach the source's end offsets.
 const CATCH_UP_MAX_MS: u64 = 3_000;

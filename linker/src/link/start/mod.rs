@@ -22,8 +22,8 @@ use towpath_plans::start::{CopiedWhole, NEEDED_MARGIN_MS, OmittedRange, OmittedT
 use towpath_wire::client::admin::{OPERATIONS_NOT_REPORTED, OffsetSpec, first_batch, offset_fetch_groups};
 use towpath_wire::client::{Client, ClusterMetadata, TopicPartition};
 
+use super::access::permissions::{cluster_operations, lacking};
 use super::offsets::forecast::{logs, partitions};
-use super::rights::{cluster_operations, lacking};
 
 /// Limits the load on the source, and the memory of the searches for boundaries.
 const PARTITIONS_AT_ONCE: usize = 8;

@@ -8,7 +8,7 @@ use towpath_wire::client::Client;
 use towpath_wire::client::admin::describe_topic_configs;
 
 use crate::link::Link;
-use crate::link::settings::value;
+use crate::link::configs::settings::value;
 
 /// Each topic, with the reason why the plan copies it whole if there is one.
 pub(super) async fn classify(

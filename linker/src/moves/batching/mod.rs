@@ -14,7 +14,7 @@ use self::retention::Retained;
 use super::group::owning_links::{OwningLinks, Topics};
 use super::observe::shared::SharedObservations;
 use crate::link::Link;
-use crate::link::access::Access;
+use crate::link::access::sync::Access;
 
 /// Shared by the owners of a family's groups.
 pub struct FamilyGroups {

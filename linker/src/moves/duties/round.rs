@@ -15,7 +15,7 @@ use towpath_wire::private::{GroupOffset, LinkGroupState};
 
 use super::copy_watch::{CopyWatch, Poll, offsets_of};
 use super::poll::{GroupPoll, Polled};
-use crate::link::linked_topics::BOTH_SIDES;
+use crate::link::topics::linked::BOTH_SIDES;
 use crate::moves::group::LinkedGroup;
 
 /// Runs the rounds of one group.

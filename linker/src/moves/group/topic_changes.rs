@@ -11,8 +11,8 @@ use towpath_plans::transition::{MoveKind, Position};
 use towpath_wire::client::ClusterMetadata;
 
 use super::owning_links::{OwningLink, Topics};
-use crate::link::linked_topics::BOTH_SIDES;
-use crate::link::new_partitions::NEW_PARTITIONS_WAIT_MAX;
+use crate::link::topics::linked::BOTH_SIDES;
+use crate::link::topics::new_partitions::NEW_PARTITIONS_WAIT_MAX;
 
 pub fn topics_of(positions: &[Position]) -> BTreeSet<String> {
     positions.iter().map(|at| at.topic.clone()).collect()

@@ -61,7 +61,7 @@ use towpath_linker_groups::seats::Seats;
 use towpath_linker_mirror::MirroredPartition;
 
 use crate::link::Link;
-use crate::link::access::Access;
+use crate::link::access::sync::Access;
 use crate::producers::forwards;
 
 /// How long to wait for the end of a rebalance, which hides the subscriptions.

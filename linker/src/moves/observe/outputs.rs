@@ -12,7 +12,7 @@ use towpath_wire::client::{Capability, ClientError};
 
 use super::Observer;
 use super::application::led_partitions;
-use crate::link::rights::principal;
+use crate::link::access::permissions::principal;
 
 /// On a larger cluster, only the mirrored topics are searched for the application's producers.
 const SEARCHED_PARTITIONS_MAX: usize = 20_000;

@@ -12,7 +12,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::list_transactions;
 
 use super::Observer;
-use crate::link::rights::{PermissionCheck, principal};
+use crate::link::access::permissions::{PermissionCheck, principal};
 
 pub(super) struct Permissions {
     pub checked: Vec<Permission>,

@@ -19,7 +19,7 @@ use towpath_plans::topics::identity::{TopicChange, TopicChanges, TopicState};
 use towpath_plans::transition::{Event, FinalPosition, GroupMove, Position, Repeated, transition};
 use towpath_wire::client::{Client, TopicPartition};
 
-use crate::link::linked_topics::topic_state;
+use crate::link::topics::linked::topic_state;
 use crate::moves::group::topic_changes::topics_of;
 
 /// How long to wait for released consumers to get their partitions: a heartbeat interval and a rebalance.

@@ -26,7 +26,7 @@ use towpath_wire::private::LinkGroupState;
 
 use super::SourceSide;
 use super::fence_expiry::is_before_switch;
-use crate::link::linked_topics::BOTH_SIDES;
+use crate::link::topics::linked::BOTH_SIDES;
 use crate::moves::group::topic_changes::topics_of;
 
 const STRAGGLER_FIX: &str = "stop the group's old deployment on the source, and tell its owners that records may have been processed twice";

@@ -51,7 +51,7 @@ use super::group::topic_changes::topics_of;
 use super::run::stop::{StopReport, await_stop};
 use super::run::{Run, StepError};
 use crate::link::Link;
-use crate::link::rights::lacking;
+use crate::link::access::permissions::lacking;
 
 pub(super) use self::fence_expiry::FenceExpiry;
 pub(super) use self::rollback_window::RollbackWindow;

@@ -19,7 +19,7 @@ use towpath_wire::client::admin::OffsetSpec;
 
 use super::redelivery::HighWatermarks;
 use crate::link::Link;
-use crate::link::new_partitions::NEW_PARTITIONS_WAIT_MAX;
+use crate::link::topics::new_partitions::NEW_PARTITIONS_WAIT_MAX;
 use crate::moves::group::owning_links::{Ends, OwningLink, Topics};
 use crate::moves::run::Run;
 use crate::moves::source_side::POLL_INTERVAL;

@@ -15,7 +15,7 @@ use towpath_wire::client::admin::GroupMember;
 use towpath_wire::private::{GroupOffset, LinkGroupMember};
 
 use super::NO_POSITION;
-use crate::link::linked_topics::BOTH_SIDES;
+use crate::link::topics::linked::BOTH_SIDES;
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
 

@@ -24,7 +24,7 @@ use super::Drill;
 use super::burst_load::{Lane, Load, LoadResult};
 use super::groups::{FanOut, sum_for};
 use super::leftovers::ScratchTopic;
-use crate::link::rights::principal;
+use crate::link::access::permissions::principal;
 use crate::readiness::reading::{REQUEST_TIMEOUT, length, records_of, stored, write_rates};
 
 const DURATION: Duration = Duration::from_millis(BURST_MS);

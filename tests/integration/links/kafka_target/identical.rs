@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use towpath_api::{FamilyStatus, OffsetsState, Outcome, Request};
 use towpath_env::Env;
-use towpath_linker::link::follow::{
+use towpath_linker::link::topics::sync::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
 use towpath_linker::status;

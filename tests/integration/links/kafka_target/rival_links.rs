@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tempfile::TempDir;
-use towpath_linker::link::topic_claims::{commit_claims, read_claims};
+use towpath_linker::link::topics::claims::{commit_claims, read_claims};
 use towpath_linker::service::{Service, status};
 use towpath_plans::Side;
 use towpath_plans::topic_claims::{CLAIMS_GROUP, Claim};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use towpath_linker::link::topic_claims::{commit_claims, read_claims};
+use towpath_linker::link::topics::claims::{commit_claims, read_claims};
 use towpath_linker::service::Service;
 use towpath_plans::Side;
 use towpath_plans::topic_claims::{CLAIMS_GROUP, Claim};

@@ -1,7 +1,7 @@
 //! Another tool, such as Strimzi's Topic Operator, changes the configs of the target's topics.
 
 use towpath_api::Request;
-use towpath_linker::link::strimzi::kafka_topics;
+use towpath_linker::link::access::strimzi::kafka_topics;
 use towpath_linker::status;
 use towpath_plans::Side;
 use towpath_plans::transition::MoveKind;

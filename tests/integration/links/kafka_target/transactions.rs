@@ -10,7 +10,7 @@ use std::time::Duration;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use towpath_api::{Request, exit};
 use towpath_env::Env;
-use towpath_linker::link::follow::{
+use towpath_linker::link::topics::sync::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
 use towpath_plans::Side;

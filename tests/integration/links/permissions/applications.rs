@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use towpath_api::{MigrateBody, PlanText, Request, exit};
 use towpath_broker::Broker;
 use towpath_env::Env;
-use towpath_linker::link::strimzi::kafka_users;
+use towpath_linker::link::access::strimzi::kafka_users;
 use towpath_linker::service::Service;
 use towpath_linker::status;
 use towpath_linker_base::cluster::acls::{list_acls, remove_acls};

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 use towpath_env::Env;
-use towpath_linker::link::access::{Compared, Sides};
+use towpath_linker::link::access::sync::{Compared, Sides};
 use towpath_linker_base::cluster::Cluster as Connected;
 use towpath_linker_base::config::ServiceConfig;
 use towpath_plans::Side;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use towpath_env::Env;
 use towpath_linker::discovery::{ScanHooks, ScanOptions, discovery, scan, scan_client};
-use towpath_linker::link::follow::{
+use towpath_linker::link::topics::sync::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, MIRRORING,
 };
 use towpath_plans::discovery::{GroupingOptions, TargetFacts};
