@@ -64,7 +64,7 @@ impl Runner {
     ) -> Result<Arc<Operation>, LinkerError> {
         self.journal.check_ownership()?;
         let link = &running.link;
-        link.mirror.polls.mark_active();
+        link.schedule.mark_active();
         let entry = requested(verb.clone(), group, &request, link.plan_hash);
         link.ledger.record(Some(request.actor.clone()), entry).await?;
         let operation = self.operations.begin(verb.clone(), link.family(), &request);

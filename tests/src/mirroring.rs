@@ -23,10 +23,11 @@ use towpath_linker::link::topics::sync::{Follow, TopicSelection};
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::config::Limits;
 use towpath_linker_base::metrics::LinkMetrics;
-use towpath_linker_mirror::budget::Budgets;
+use towpath_linker_base::schedule::FamilySchedule;
 use towpath_linker_mirror::idle::SharedCluster;
+use towpath_linker_mirror::limits::budget::Budgets;
+use towpath_linker_mirror::limits::pace::FetchLimits;
 use towpath_linker_mirror::maps::{Both, Maps};
-use towpath_linker_mirror::pace::FetchLimits;
 use towpath_linker_mirror::{Mirror, MirrorSpec};
 use towpath_wire::batch::{Batch, BatchBuilder, split};
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
@@ -129,6 +130,11 @@ impl Link {
             ..Default::default()
         };
         let share = Budgets::new(&Env::real(), &options.limits).for_family(&source.cluster_id(), u64::MAX);
+        let schedule = FamilySchedule::new(
+            Env::real(),
+            options.limits.topic_check_ms,
+            options.shared.source.schedule.clone(),
+        );
         let mirror = Mirror::new(MirrorSpec {
             streams_applications: Vec::new(),
             link: options.name,
@@ -138,6 +144,7 @@ impl Link {
             source_cluster_id: source.cluster_id(),
             target: target.clone(),
             shared: options.shared,
+            schedule: Arc::new(schedule),
             workers: Default::default(),
             limits: options.limits,
             fetch_limits: FetchLimits::new(plan, share),

@@ -14,5 +14,6 @@ pub mod operation;
 pub mod outage;
 pub mod own_delay;
 pub mod safeguard;
+pub mod schedule;
 pub mod state;
 pub mod text;

@@ -1,56 +1,29 @@
 //! The data path of one link: its partitions with their leaders, the tasks that copy them, and the limits on
 //! these.
 //!
-//! Owned by the link, whose `follow` decides which partitions exist. A [`fetcher`] reads from each broker of
-//! the source, a [`writer`] appends to each broker of the target; [`replicator`] has the state of one
-//! partition. Where the written side assigns its own offsets, a [`producer`] replaces the writer: on a Kafka
-//! target, and on the source after the producer cutover, when the fetchers read from the target.
+//! The link decides which partitions exist. A record passes through [`read`], with one fetcher for each broker of the
+//! origin, and then through [`write`], with one writer for each broker of the other side. Both keep their progress in
+//! [`partition`], and [`limits`] decides how fast they may work.
 //!
-//! [`maps`] stores the offset maps, [`budget`] limits the bandwidth of backlogs, and [`diff`] compares both
-//! sides independently of the mirror. [`idle`] has the fetch sessions and connections that idle families share.
-//! [`workers`] send the fetchers' and writers' requests from other machines.
+//! [`maps`] stores the offset maps, [`strays`] copies direct writes, and [`diff`] compares both sides independently
+//! of the mirror. [`idle`] has the fetch sessions and connections that idle families share. [`workers`] send the
+//! fetchers' and writers' requests from other machines.
 
 #![forbid(unsafe_code)]
 
 pub mod arrivals;
-mod awaited;
-mod backlog;
-pub mod batch_times;
-mod batches;
-pub mod budget;
-mod chunk;
-mod cores;
 pub mod diff;
-mod empty_transactions;
-mod fetcher;
-pub mod filling;
-mod follower_turns;
-pub mod followers;
-pub mod halts;
-mod identical;
 pub mod idle;
-pub mod last_record;
-mod late_start;
-mod loss;
+pub mod limits;
 pub mod maps;
-mod outgoing_batches;
-pub mod pace;
-pub mod padding;
-mod placement;
-pub mod positions;
-mod producer;
-pub mod replicator;
-mod rival;
-mod route;
-mod session;
-mod source_topic;
+pub(crate) mod outgoing_batches;
+pub mod partition;
+pub mod read;
 pub mod strays;
-mod tail;
 pub mod translate;
-mod truncation;
 pub mod worker_session;
 pub mod workers;
-mod writer;
+pub mod write;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -74,15 +47,19 @@ use towpath_wire::client::admin::{OffsetSpec, empty_tails, list_offset};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use crate::idle::SharedCluster;
-use crate::idle::schedule::FamilySchedule;
+use crate::limits::pace::FetchLimits;
 use crate::maps::{Both, Maps};
-use crate::pace::FetchLimits;
-use crate::route::{BrokerRoute, RouteKey};
+use crate::partition::route::{BrokerRoute, RouteKey};
 use crate::workers::{FamilyWorkers, Workers};
-use chunk::Chunk;
+use limits::{awaited, cores};
 pub use outgoing_batches::committed;
-use replicator::{Direction, FetchAt, HaltKind, Replicator};
-pub use source_topic::SourceTopic;
+use partition::chunk::Chunk;
+use partition::placement;
+use partition::replicator::{Direction, FetchAt, HaltKind, Replicator};
+use read::fetcher;
+pub use read::source_topic::SourceTopic;
+use towpath_linker_base::schedule::FamilySchedule;
+use write::{appender, padding, producer, rival, tail};
 
 /// Chunks queued for one broker; their bytes are limited by the link's bytes in flight.
 const CHUNKS_QUEUED_MAX: usize = 1_024;
@@ -124,6 +101,8 @@ pub struct MirrorSpec {
     pub target: Client,
     /// What the family shares with the other families of each cluster.
     pub shared: Both<SharedCluster>,
+    /// The mirror reports there whether it rests.
+    pub schedule: Arc<FamilySchedule>,
     pub workers: FamilyWorkers,
     pub limits: Limits,
     pub fetch_limits: FetchLimits,
@@ -153,7 +132,7 @@ pub struct Mirror {
     shared: Both<SharedCluster>,
     workers: FamilyWorkers,
     idleness: idle::rest::Idleness,
-    pub polls: FamilySchedule,
+    pub schedule: Arc<FamilySchedule>,
     pub metrics: LinkMetrics,
     pub features: TargetFeatures,
     pub maps: Maps,
@@ -196,11 +175,7 @@ impl Mirror {
         spec.target.use_spares(&spec.shared.target.spares);
         spec.workers.update_members(spec.limits.mirror_in_flight_bytes_max);
         Arc::new(Mirror {
-            polls: FamilySchedule::new(
-                spec.env.clone(),
-                spec.limits.topic_check_ms,
-                spec.shared.source.schedule.clone(),
-            ),
+            schedule: spec.schedule,
             link: spec.link,
             env: spec.env,
             source: spec.source,
@@ -558,7 +533,7 @@ impl Mirror {
                     let (queue, queued) = mpsc::channel(CHUNKS_QUEUED_MAX);
                     let (mirror, stop) = (self.clone(), stop.child_token());
                     match self.produces() {
-                        false => tasks.spawn(writer::run(mirror, route, queued, stop.clone())),
+                        false => tasks.spawn(appender::run(mirror, route, queued, stop.clone())),
                         true => tasks.spawn(producer::run(mirror, route, queued, stop.clone())),
                     };
                     (queue, stop)
@@ -751,7 +726,7 @@ impl Mirror {
             self.forget_loss(replicator).await?;
             replicator.positions().copied_to()
         } else {
-            writer::lift_halt(self, &mirrored).await?
+            appender::lift_halt(self, &mirrored).await?
         };
         let (first, end) = self.range_at_origin(id).await.map_err(on_source("list offsets"))?;
         if end < mirrored_end {

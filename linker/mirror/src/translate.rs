@@ -16,7 +16,7 @@ use towpath_wire::client::TopicPartition;
 
 use crate::Mirror;
 use crate::maps::OffsetMapping;
-use crate::positions::{LogRange, Positions};
+use crate::partition::positions::{LogRange, Positions};
 
 /// Translates the offsets of one family.
 #[derive(Clone)]
@@ -221,7 +221,7 @@ fn fallback_offset(side: Side, offset: i64, positions: &Positions) -> Option<i64
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::positions::Direction;
+    use crate::partition::positions::Direction;
 
     fn with_logs(
         (source_start, source_end): (i64, i64),

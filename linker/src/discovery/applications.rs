@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_acl::Operation::Describe;
 use towpath_acl::WILDCARD;
-use towpath_linker_mirror::padding::is_padding_id;
+use towpath_linker_mirror::write::padding::is_padding_id;
 use towpath_plans::discovery::{InventorySection, StreamsFacts, TopicRole, TransactionFacts};
 use towpath_plans::gates::{Resource, is_internal_topic};
 use towpath_plans::model::format_count;

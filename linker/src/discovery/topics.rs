@@ -9,7 +9,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use towpath_acl::Operation::{Describe, DescribeConfigs, Read};
 use towpath_acl::WILDCARD;
 use towpath_linker_base::cluster::limits::has_old_format;
-use towpath_linker_mirror::padding::describe_writers;
+use towpath_linker_mirror::write::padding::describe_writers;
 use towpath_plans::discovery::{
     InventorySection, LeaderShare, NOT_REPORTED_FIX, TopicConfigFacts, TopicFacts, TopicRole,
 };

@@ -22,10 +22,10 @@ use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::evidence::Ledger;
+use towpath_linker_base::schedule::{CommandMark, FamilySchedule};
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_linker_mirror::diff::ComparedLink;
-use towpath_linker_mirror::idle::schedule::CommandMark;
 use towpath_linker_mirror::translate::Translator;
 use towpath_plans::gates::{Gate, Risk, Verdict, evaluate_readiness};
 use towpath_plans::transition::LinkState;
@@ -46,6 +46,8 @@ pub struct Link {
     pub source: Cluster,
     pub target: Cluster,
     pub env: Env,
+    /// When the family's polls are due.
+    pub schedule: Arc<FamilySchedule>,
     pub mirror: Arc<Mirror>,
     /// Keeps topics and configs in sync.
     pub follow: Arc<Follow>,
@@ -80,7 +82,7 @@ impl Link {
     pub(crate) fn use_own_connections(&self) -> (CommandMark<'_>, [OwnConnections; 2]) {
         let connections =
             [self.source.client.use_own_connections(), self.target.client.use_own_connections()];
-        (self.mirror.polls.mark_command(), connections)
+        (self.schedule.mark_command(), connections)
     }
 
     /// The gate `readiness`, from the recorded measurements; `None` if the plan requires no domain.

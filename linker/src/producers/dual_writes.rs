@@ -9,7 +9,7 @@ use std::ops::{Range, RangeInclusive};
 
 use towpath_api::Request;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::idle::schedule::Poll;
+use towpath_linker_base::schedule::Poll;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::Risk;
 use towpath_plans::topics::dual_writes::{
@@ -90,7 +90,7 @@ impl Producers {
 
     /// Sends no request without direct writes. A failed sample keeps the topic's alarm.
     pub(super) async fn watch_dual_writes(&self) {
-        let polls = &self.link.mirror.polls;
+        let polls = &self.link.schedule;
         loop {
             let mut by_topic = self.copied_samples();
             by_topic.extend(self.uncopied_samples());

@@ -3,7 +3,7 @@
 
 use towpath_linker_base::cluster::brokers::describe;
 use towpath_linker_base::error::Side;
-use towpath_linker_mirror::idle::schedule::Poll;
+use towpath_linker_base::schedule::Poll;
 use towpath_plans::alarms::Alarm;
 
 use super::Producers;
@@ -24,10 +24,10 @@ impl Producers {
         if !link.mirror.features.forwards_producers {
             return;
         }
-        let interval = link.mirror.polls.topic_check() * TOPIC_CHECKS_PER_POLL;
+        let interval = link.schedule.topic_check() * TOPIC_CHECKS_PER_POLL;
         let mut connection = None;
         loop {
-            link.mirror.polls.next(Poll::Cluster, interval).await;
+            link.schedule.next(Poll::Cluster, interval).await;
             if link.mirror.origin() == Side::Source {
                 *self.capacity_alarm.lock() = None;
                 continue;

@@ -20,7 +20,7 @@ use towpath_linker_base::state::copies::require_original;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::lease::LeaseHolder;
 use towpath_linker_base::state::undelivered::Undelivered;
-use towpath_linker_mirror::budget::Budgets;
+use towpath_linker_mirror::limits::budget::Budgets;
 use towpath_plans::evidence::Signer;
 use towpath_shared_log::{CheckedStore, check_mount, open_store, probe};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use towpath_api::Bottleneck;
-use towpath_linker_mirror::replicator::HaltKind;
+use towpath_linker_mirror::partition::replicator::HaltKind;
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, Starvation};
 use towpath_plans::changes::{Change, alarm_kind};

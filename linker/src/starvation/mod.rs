@@ -96,7 +96,7 @@ impl StarvationWatch {
     /// A quiet family is still checked in its turn, because the check must not rely on the mirror.
     fn is_due(&self) -> bool {
         let Some(clear_at) = self.history.lock().clear_at else { return true };
-        !self.link.plan.uses.is_empty() || !self.link.mirror.polls.may_skip(clear_at)
+        !self.link.plan.uses.is_empty() || !self.link.schedule.may_skip(clear_at)
     }
 
     fn cluster(&self, side: Side) -> &Cluster {

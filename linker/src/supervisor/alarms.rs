@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use towpath_linker_mirror::idle::schedule::Poll;
+use towpath_linker_base::schedule::Poll;
 use towpath_plans::alarms::{Alarm, AlarmKey, ENDED_AFTER_MS};
 use towpath_plans::evidence::Body;
 
@@ -68,10 +68,10 @@ pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
 /// In a small estate, only a family without alarms is polled less often during a rest.
 async fn next_poll(link: &Link, history: &Mutex<AlarmHistory>) {
     let has_alarms = !history.lock().active.is_empty();
-    if has_alarms && !link.mirror.polls.rests_in_large_estate() {
+    if has_alarms && !link.schedule.rests_in_large_estate() {
         link.env.sleep_until_tick(POLL_INTERVAL).await;
     } else {
-        link.mirror.polls.next(Poll::Sample, POLL_INTERVAL).await;
+        link.schedule.next(Poll::Sample, POLL_INTERVAL).await;
     }
 }
 

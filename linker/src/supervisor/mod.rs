@@ -32,9 +32,9 @@ use towpath_linker_base::files::{FileBudget, api_connections};
 use towpath_linker_base::metrics::LinkMetrics;
 use towpath_linker_base::state::cache::Cache;
 use towpath_linker_base::state::journal::Journal;
-use towpath_linker_mirror::budget::Budgets;
 use towpath_linker_mirror::diff::Readers;
 use towpath_linker_mirror::idle::SharedClusters;
+use towpath_linker_mirror::limits::budget::Budgets;
 use towpath_linker_mirror::workers::Workers;
 use towpath_wire::client::ClusterObserver;
 

@@ -11,10 +11,11 @@ use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::Limits;
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::schedule::FamilySchedule;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_linker_mirror::diff::Diff;
+use towpath_linker_mirror::limits::pace::FetchLimits;
 use towpath_linker_mirror::maps::{Both, Maps};
-use towpath_linker_mirror::pace::FetchLimits;
 use towpath_linker_mirror::translate::Translator;
 use towpath_linker_mirror::{Mirror, MirrorSpec};
 use towpath_plans::evidence::Body;
@@ -291,6 +292,14 @@ impl Supervisor {
         };
         let own_bytes_per_s =
             plan.link.bandwidth_bytes_per_s_max.saturating_add(plan.diff.bytes_per_s(&plan.link, 1));
+        let shared = Both {
+            source: self.shared_clusters.of(&source.name),
+            target: self.shared_clusters.of(&target.name),
+        };
+        let topic_check_ms = self.config.limits.topic_check_ms;
+        let schedule =
+            Arc::new(FamilySchedule::new(self.env.clone(), topic_check_ms, shared.source.schedule.clone()));
+        schedule.set_group_count(plan.groups.len());
         let mirror = Mirror::new(MirrorSpec {
             streams_applications: plan
                 .groups
@@ -305,10 +314,8 @@ impl Supervisor {
             source_cluster_id: source.id.clone(),
             target: target.client.clone(),
             workers: self.workers.for_family(Both { source: (&source).into(), target: (&target).into() }),
-            shared: Both {
-                source: self.shared_clusters.of(&source.name),
-                target: self.shared_clusters.of(&target.name),
-            },
+            shared,
+            schedule: schedule.clone(),
             limits: Limits {
                 fetch_bytes_max: plan.link.fetch_bytes(self.config.limits.fetch_bytes_max),
                 ..self.config.limits
@@ -322,7 +329,6 @@ impl Supervisor {
             maps,
             direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
         });
-        mirror.polls.set_group_count(plan.groups.len());
         if matches!(record.link.state, LinkState::Paused { .. }) {
             mirror.pause().await;
         }
@@ -373,6 +379,7 @@ impl Supervisor {
         let link = Link {
             other_topics: Arc::new(OtherTopics::new(topic_survey, self.surveys.of(&source.name))),
             plan_hash: linked.plan_hash,
+            schedule,
             plan,
             source,
             target,

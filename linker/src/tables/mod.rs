@@ -46,7 +46,7 @@ pub use self::topic::grant;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::tables::TableRecord;
-use towpath_linker_mirror::budget::Budgets;
+use towpath_linker_mirror::limits::budget::Budgets;
 
 use crate::family::Families;
 use crate::tasks::{GRACE_PERIOD, Tasks};

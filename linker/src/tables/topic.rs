@@ -9,8 +9,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use parking_lot::Mutex;
 use towpath_acl::Operation::{Describe, DescribeConfigs, Read};
-use towpath_linker_mirror::budget::{Budgets, Share};
-use towpath_linker_mirror::followers::Followers;
+use towpath_linker_mirror::limits::budget::{Budgets, Share};
+use towpath_linker_mirror::read::followers::Followers;
 use towpath_plans::gates::{Resource, Right, Stage};
 use towpath_tables::{Compaction, Error, Fetched, Result, Topic, TopicInfo};
 use towpath_wire::client::admin::{

@@ -76,6 +76,7 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
     let journal = Journal::open(store, env.clone(), "test").await.unwrap();
     let link = Link {
         halt: Default::default(),
+        schedule: mirror.schedule.clone(),
         filling: Default::default(),
         searches: Default::default(),
         schemas: None,

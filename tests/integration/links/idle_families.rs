@@ -8,7 +8,7 @@ use towpath_linker_base::config::Limits;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::idle::SharedCluster;
 use towpath_linker_mirror::maps::Both;
-use towpath_linker_mirror::replicator::{CopiedLog, Direction, Positions, Replicator};
+use towpath_linker_mirror::partition::replicator::{CopiedLog, Direction, Positions, Replicator};
 use towpath_tests::mirroring::{CAUGHT_UP_MAX, Link, LinkOptions, broker, connect, produce};
 use towpath_tests::wait;
 use towpath_wire::client::TopicPartition;
@@ -37,10 +37,10 @@ async fn until(what: &str, is_true: impl Fn() -> bool) {
 }
 
 async fn observed_at_rest(link: &Link) {
-    until("the link to rest", || link.mirror.polls.is_resting()).await;
+    until("the link to rest", || link.mirror.schedule.is_resting()).await;
     let since_ms = Env::real().now_ms();
     until("a response during the rest", || {
-        link.mirror.polls.is_resting() && positions(link).origin_answered_ms > since_ms
+        link.mirror.schedule.is_resting() && positions(link).origin_answered_ms > since_ms
     })
     .await;
 }
@@ -68,13 +68,13 @@ async fn a_resting_family_wakes_for_its_own_news_and_is_observed_only_while_the_
 
     observed_at_rest(&views).await;
     delete_topics(&client, &["views"]).await.unwrap();
-    until("the error to wake the link", || !views.mirror.polls.is_resting()).await;
+    until("the error to wake the link", || !views.mirror.schedule.is_resting()).await;
     observed_at_rest(&clicks).await;
 
     source.stop().await;
     until("the lag to grow", || {
         let lag_ms = positions(&clicks).lag_ms(Env::real().now_ms(), clicks.mirror.fresh_ms());
-        lag_ms > Some(0) && !clicks.mirror.polls.is_resting()
+        lag_ms > Some(0) && !clicks.mirror.schedule.is_resting()
     })
     .await;
     drop((views, clicks));

@@ -257,7 +257,7 @@ async fn await_rest() {
     let deadline = now() + RECOVERY_MS;
     loop {
         let is_resting = daemons::call(|service| {
-            async move { service.family(FAMILY).is_ok_and(|running| running.link.mirror.polls.is_resting()) }
+            async move { service.family(FAMILY).is_ok_and(|running| running.link.mirror.schedule.is_resting()) }
                 .boxed()
         });
         if is_resting.await == Some(true) {

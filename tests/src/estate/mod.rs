@@ -13,7 +13,7 @@ use towpath_env::Env;
 use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
 use towpath_linker_base::config::ServiceConfig;
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::Side;
 use towpath_plans::evidence::Actor;
 use towpath_plans::transition::MoveKind;

@@ -6,7 +6,7 @@
 
 use super::bandwidth::Traffic;
 use super::reader::PartitionRange;
-use crate::budget::Account;
+use crate::limits::budget::Account;
 
 pub(super) struct Allowance {
     account: Account,
@@ -87,7 +87,7 @@ mod tests {
     use towpath_wire::client::TopicPartition;
 
     use super::*;
-    use crate::budget::Budgets;
+    use crate::limits::budget::Budgets;
 
     #[tokio::test(start_paused = true)]
     async fn rounds_compare_all_live_writes_and_as_much_backlog_as_the_budget_grants() {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use towpath_env::Env;
 use towpath_plans::Plan;
 
-use crate::budget::live::LiveWrites;
-use crate::pace::Pace;
+use crate::limits::budget::live::LiveWrites;
+use crate::limits::pace::Pace;
 
 /// How long a round should take at its bandwidth: no partition waits longer to be compared.
 const ROUND_SECONDS: u64 = 10;

@@ -30,7 +30,7 @@ use super::client::reader_name;
 use super::decode::{Batch, Input, Undecodable};
 use super::reader::ReadError;
 use super::stored::StoredBatch;
-use crate::followers::{self, Followers};
+use crate::read::followers::{self, Followers};
 
 /// The last Fetch version that identifies topics by name.
 const FETCH_VERSION_MAX: i16 = 12;

@@ -11,7 +11,7 @@ use towpath_wire::client::TopicPartition;
 
 use super::bandwidth::Traffic;
 use super::run::Diff;
-use crate::budget::delays::Delays;
+use crate::limits::budget::delays::Delays;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const SAMPLES_MAX: usize = 30;
@@ -146,10 +146,10 @@ impl Diff {
                 mirror.fetch_limits.share.set_rank(self.is_moving(), estimator.backlog_bytes);
             }
             *self.catch_up.lock() = catch_up;
-            if estimator.backlog_bytes == 0 && mirror.polls.is_resting() {
+            if estimator.backlog_bytes == 0 && mirror.schedule.is_resting() {
                 tokio::select! {
                     biased;
-                    () = mirror.polls.awake() => {}
+                    () = mirror.schedule.awake() => {}
                     () = self.has_records.notified() => {}
                 }
                 // The time of the rest would count as the age of the next backlog.

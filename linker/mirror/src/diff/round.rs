@@ -22,7 +22,7 @@ use super::state::{Checkpoint, Partition, SampleOptions};
 use super::tally::Tally;
 use super::topics;
 use crate::maps::{Both, SharedOffsetMapping};
-use crate::replicator::Positions;
+use crate::partition::replicator::Positions;
 
 /// The limit on attempts to compare a tail. An attempt ends early if a prefix expires or many ranges differ.
 const TAIL_ATTEMPTS_MAX: usize = 1_000;

@@ -35,7 +35,7 @@ use super::round::UrgentGuard;
 use super::state::Partition;
 use super::{Readers, verify};
 use crate::Mirror;
-use crate::budget::delays::Delays;
+use crate::limits::budget::delays::Delays;
 use crate::translate::Translator;
 
 /// The time between the starts of two rounds. Records that arrive meanwhile are read together.

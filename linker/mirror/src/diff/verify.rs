@@ -23,7 +23,7 @@ use towpath_wire::client::admin::OffsetSpec;
 use super::ends::BothEnds;
 use super::run::{Diff, report_of};
 use super::state::{Checkpoint, Partition};
-use crate::replicator::HaltKind;
+use crate::partition::replicator::HaltKind;
 
 /// How long the mirror may stall before the verdict is based on the records mirrored so far.
 const MIRROR_STALL_MAX: Duration = Duration::from_secs(30);

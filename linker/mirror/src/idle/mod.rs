@@ -3,11 +3,10 @@
 //! A fetcher without news [parks](parking) its partitions in the broker's [shared session](shared_session).
 //! When all fetchers of a family are parked, the family [rests](rest): a shared session also watches the side
 //! that the link writes to, the family's timers stop, and its connections become spares. In a large estate, the
-//! polls of a family that stays [quiet](schedule) become rarer.
+//! polls of a family that stays [quiet](towpath_linker_base::schedule) become rarer.
 
 pub(crate) mod parking;
 pub(crate) mod rest;
-pub mod schedule;
 pub(crate) mod shared_session;
 
 use std::collections::BTreeMap;
@@ -17,9 +16,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_wire::client::SpareConnections;
 
-use self::schedule::ClusterSchedule;
 use self::shared_session::SharedSessions;
 use crate::Mirror;
+use towpath_linker_base::schedule::ClusterSchedule;
 
 /// Partitions count as idle after this many long polls without news.
 const IDLE_AFTER_POLLS: u32 = 20;
@@ -31,7 +30,7 @@ const EXTENDED_POLLS_MISSED_MAX: u32 = 3;
 pub struct SharedCluster {
     pub(crate) spares: Arc<SpareConnections>,
     sessions: Arc<SharedSessions>,
-    pub(crate) schedule: Arc<ClusterSchedule>,
+    pub schedule: Arc<ClusterSchedule>,
 }
 
 /// The shared parts of a service's clusters.

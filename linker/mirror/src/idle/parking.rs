@@ -9,9 +9,9 @@ use std::time::Duration;
 use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::shared_session::{Membership, ONE_BATCH_BYTES, SessionKey, Wake, Watched};
-use crate::replicator::{FetchAt, FetchOutcome, FetchedPartition};
-use crate::route::RouteKey;
-use crate::session::FetchParameters;
+use crate::partition::replicator::{FetchAt, FetchOutcome, FetchedPartition};
+use crate::partition::route::RouteKey;
+use crate::read::fetch_session::FetchParameters;
 use crate::{Mirror, MirroredPartition};
 
 /// A partition that is read to its end, with the offsets of its last response.

@@ -17,7 +17,7 @@ use towpath_wire::client::TopicPartition;
 use uuid::Uuid;
 
 use super::shared_session::{Membership, ONE_BATCH_BYTES, SessionKey, Watched};
-use crate::session::FetchParameters;
+use crate::read::fetch_session::FetchParameters;
 use crate::{Mirror, Running};
 
 /// Only a leader responds up to this version. From the next one on, a former leader would keep responding with
@@ -175,7 +175,7 @@ impl<'a> Rest<'a> {
         self.0.target.lend_connections(is_resting);
         self.0.shared.source.sessions.count_rest(is_resting);
         self.0.shared.target.sessions.count_rest(is_resting);
-        self.0.polls.set_resting(is_resting);
+        self.0.schedule.set_resting(is_resting);
     }
 }
 

@@ -17,9 +17,9 @@ use tokio::sync::watch;
 use towpath_wire::client::{Client, ClientError, Connection, To, TopicPartition};
 use uuid::Uuid;
 
-use crate::fetcher::FETCH_BY_TOPIC_ID;
-use crate::pace::rest;
-use crate::session::{FetchParameters, Session, Wanted};
+use crate::limits::pace::rest;
+use crate::read::fetch_session::{FetchParameters, Session, Wanted};
+use crate::read::fetcher::FETCH_BY_TOPIC_ID;
 
 /// A broker returns its first batch whatever the limit is, and the offsets of all partitions that have changed.
 pub(crate) const ONE_BATCH_BYTES: i32 = 1;

@@ -8,7 +8,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_wire::client::{Client, ClientError, Connection, Records, To, TopicPartition};
 
-use crate::producer::{ACKS, RESPONSE_TIMEOUT};
+use crate::write::producer::{ACKS, RESPONSE_TIMEOUT};
 
 /// The idle connections to one cluster, by leader. A broker handles one request of a connection at a time, so
 /// none is shared.

@@ -17,7 +17,7 @@ use towpath_wire::client::admin::new_producer;
 use super::{CONCURRENT_COPIES_MAX, DirectWriteLog};
 use crate::Mirror;
 use crate::maps::{Author, OffsetMapping};
-use crate::replicator::HaltKind;
+use crate::partition::replicator::HaltKind;
 use crate::workers::WorkerId;
 
 /// The interval at which failed and postponed rounds are repeated.
@@ -83,11 +83,11 @@ impl Mirror {
                     self.prepare_copies().await;
                 }
                 self.env.sleep(PREPARE_INTERVAL).await;
-                if self.polls.is_resting() {
+                if self.schedule.is_resting() {
                     for side in [Side::Source, Side::Target] {
                         self.direct_writes.connections[side].release(self.client(side));
                     }
-                    self.polls.awake().await;
+                    self.schedule.awake().await;
                 }
             }
         };
@@ -189,7 +189,7 @@ impl Mirror {
     async fn next_retry(&self, delay: Duration, has_work: bool) {
         self.env.sleep(delay).await;
         if !has_work {
-            self.polls.awake().await;
+            self.schedule.awake().await;
         }
     }
 

@@ -13,12 +13,12 @@ use towpath_wire::client::admin::{ReadBatches, read_batches};
 use towpath_wire::client::{Client, ClientError, To, TopicPartition};
 
 use crate::Mirror;
-use crate::awaited::Waiting;
-use crate::workers::append::is_denial;
+use crate::limits::awaited::Waiting;
+use crate::read::worker_fetch::denied;
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::call::Handle;
-use crate::workers::fetch::denied;
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
+use crate::write::worker_append::is_denial;
 
 /// A read of batches that are not replicated yet fails after about as long as a move waits for a job. With this
 /// margin, the worker reports that error before the job counts as stalled.

@@ -38,10 +38,10 @@ use towpath_wire::client::{Capability, ClientError, TopicPartition};
 use self::selection::{BatchOutline, ReadPurpose, RecordRun};
 use self::transfer::{Copies, CopyOutcome};
 use crate::Mirror;
-use crate::awaited::Awaited;
+use crate::limits::awaited::Awaited;
 use crate::maps::{Author, Both, CopyAttempt, Copying, OffsetMapping, SharedOffsetMapping, TailBatch};
 use crate::outgoing_batches::SizeLimit;
-use crate::replicator::{HaltKind, Replicator};
+use crate::partition::replicator::{HaltKind, Replicator};
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::job::Handler;
 
@@ -101,7 +101,7 @@ impl FetchedWrites {
 pub(crate) fn handlers() -> Vec<Handler> {
     vec![
         Handler::of::<watch::WatchJob>(),
-        Handler::of::<crate::tail::TailJob>(),
+        Handler::of::<crate::write::tail::TailJob>(),
         Handler::of::<transfer::ReadJob>(),
         Handler::of::<transfer::WriteJob>(),
         Handler::of::<key_scan::OrderJob>(),

@@ -11,7 +11,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use uuid::Uuid;
 
 use super::DirectWriteLog;
-use crate::source_topic::SourceTopic;
+use crate::read::source_topic::SourceTopic;
 
 /// Less than it takes to delete a topic, create it again, and write to it.
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_millis(200);

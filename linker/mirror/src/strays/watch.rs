@@ -18,15 +18,15 @@ use uuid::Uuid;
 use super::continuous::IsEnabled;
 use crate::Mirror;
 use crate::idle::shared_session::ONE_BATCH_BYTES;
-use crate::pace::rest;
-use crate::producer::RESPONSE_TIMEOUT;
-use crate::route::{BrokerRoute, RouteKey};
-use crate::session::{FetchParameters, Session, Wanted};
-use crate::workers::append::{channel_connection, is_denial};
+use crate::limits::pace::rest;
+use crate::partition::route::{BrokerRoute, RouteKey};
+use crate::read::fetch_session::{FetchParameters, Session, Wanted};
+use crate::read::worker_fetch::denied;
 use crate::workers::assignment::FamilyWorker;
 use crate::workers::call::Channel;
-use crate::workers::fetch::denied;
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
+use crate::write::producer::RESPONSE_TIMEOUT;
+use crate::write::worker_append::{channel_connection, is_denial};
 
 /// The last version that names topics.
 const FETCH_VERSION_MAX: i16 = 12;
@@ -73,7 +73,7 @@ impl Mirror {
         let leaders = || {
             let side = self.origin().other();
             let partitions =
-                if !self.polls.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
+                if !self.schedule.is_resting() && is_enabled() { self.partitions() } else { Vec::new() };
             let routes = partitions.iter().map(|mirrored| mirrored.route(side));
             routes.map(|route| ((side, route.key()), route)).collect::<BTreeMap<_, _>>()
         };
@@ -99,7 +99,7 @@ impl Mirror {
                 while leaders().keys().eq(watched.keys()) {
                     tokio::select! {
                         () = self.direct_writes.direction_changed.notified() => {}
-                        _ = join(self.polls.awake(), self.env.sleep(POLL)) => {}
+                        _ = join(self.schedule.awake(), self.env.sleep(POLL)) => {}
                     }
                 }
             };

@@ -5,17 +5,14 @@
 //!
 //! In the service, [`pool`] has the connected workers, [`assignment`] divides a family among them, and [`call`]
 //! awaits one job. In a worker, [`runner`] runs each [`job`] while the [`lease`] is valid. The mirror's jobs are
-//! [`fetch`], [`append`] and [`produce`].
+//! beside the code that sends them, in `read` and `write`.
 
-pub(crate) mod append;
 pub(crate) mod assignment;
 pub(crate) mod call;
-pub(crate) mod fetch;
 pub(crate) mod job;
 pub(crate) mod lease;
 pub(crate) mod outline;
 mod pool;
-pub(crate) mod produce;
 mod protocol;
 pub(crate) mod runner;
 

@@ -230,7 +230,7 @@ impl Worker {
         self.reports.lock().last_message_at + SILENCE_MAX
     }
 
-    /// See [`crate::producer::quota::unread_for`].
+    /// See [`crate::write::producer::quota::unread_for`].
     pub(crate) fn requests_unread_until(&self) -> Duration {
         self.reports.lock().requests_unread_until
     }

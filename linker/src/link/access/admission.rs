@@ -16,8 +16,8 @@ use towpath_linker_base::cluster::shared_query::{PerCluster, SharedQuery, Sharin
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::outage::named;
+use towpath_linker_base::schedule::Poll;
 use towpath_linker_base::state::journal::Journal;
-use towpath_linker_mirror::idle::schedule::Poll;
 use towpath_linker_mirror::workers::Workers;
 use towpath_plans::acls::{Acl, Applications, ClusterAcls, Operation, Usage};
 use towpath_plans::gates::Obstacle;
@@ -311,7 +311,7 @@ impl AdmissionWatch {
         listings: Arc<PerCluster<SharedQuery<ListedAccounts>>>,
         stop: CancellationToken,
     ) {
-        let interval = link.mirror.polls.topic_check() * TOPIC_CHECKS_PER_POLL;
+        let interval = link.schedule.topic_check() * TOPIC_CHECKS_PER_POLL;
         let polling = async {
             let mut sharing = Sharing::default();
             loop {
@@ -327,7 +327,7 @@ impl AdmissionWatch {
                 };
                 *self.0.lock() = Some(admission);
                 sharing.age_max = interval / TOPIC_CHECKS_PER_POLL;
-                link.mirror.polls.next(Poll::Cluster, interval).await;
+                link.schedule.next(Poll::Cluster, interval).await;
             }
         };
         stop.run_until_cancelled(polling).await;

@@ -9,7 +9,7 @@ use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::outage::named;
 use towpath_linker_mirror::maps::Maps;
-use towpath_linker_mirror::padding::{describe_writers, may_write_markers};
+use towpath_linker_mirror::write::padding::{describe_writers, may_write_markers};
 use towpath_plans::Plan;
 use towpath_plans::gates::is_internal_topic;
 use towpath_plans::model::{Offsets, format_count, format_rounded};

@@ -24,7 +24,7 @@ use towpath_linker_base::error::Side;
 use towpath_linker_base::outage::named;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::Both;
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 
 use super::Link;
 use super::alarms::one_for_each_topic;

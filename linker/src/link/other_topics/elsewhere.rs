@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::last_record::{self, LastRecord};
+use towpath_linker_mirror::read::last_record::{self, LastRecord};
 use towpath_plans::gates::NeededState;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offsets};

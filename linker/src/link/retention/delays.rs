@@ -16,7 +16,7 @@ use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::Recorded;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_groups::positions::{Committed, committed};
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::{consumes_on, first_needed};
 use towpath_plans::gates::shell_option;

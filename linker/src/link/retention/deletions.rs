@@ -10,7 +10,7 @@ use towpath_api::Difference;
 use towpath_linker_base::cluster::removal::{permitted_change, permitted_records, remove_records};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::committed;
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::changes::{Change, Response, RetentionIntent, respond};
 use towpath_plans::removal::{Basis, EXPIRY_CONFIGS, MIRROR_RETENTION, Permit, Removal, authorize};
 use towpath_wire::client::TopicPartition;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_linker_base::error::Side;
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::changes::{RetentionConfig, RetentionIntent, RetentionObserved, SourcePeriod};
 use towpath_plans::removal::retention_configs;
 use towpath_wire::client::TopicPartition;

@@ -16,7 +16,7 @@ use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::cluster::sizes::partition_bytes;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::committed;
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::RetentionIntent;
 use towpath_plans::gates::shell_word;

@@ -15,7 +15,7 @@ use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::positions::Committed;
 use towpath_linker_groups::survey::GroupSurvey;
-use towpath_linker_mirror::padding::describe_writers;
+use towpath_linker_mirror::write::padding::describe_writers;
 use towpath_plans::Plan;
 use towpath_plans::gates::Resource;
 use towpath_plans::start::{CopiedWhole, NEEDED_MARGIN_MS, OmittedRange, OmittedTopic, Start};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use towpath_linker_base::error::Side;
-use towpath_linker_mirror::idle::schedule::Poll;
+use towpath_linker_base::schedule::Poll;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{ClientError, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
@@ -16,7 +16,7 @@ impl Follow {
     pub(super) async fn check_awaited_offsets(&self) {
         let mirror = &self.mirror;
         loop {
-            mirror.polls.next(Poll::Cluster, mirror.polls.topic_check()).await;
+            mirror.schedule.next(Poll::Cluster, mirror.schedule.topic_check()).await;
             if mirror.features.has_mirror_topics
                 && mirror.origin() == Side::Source
                 && let Err(error) = self.check_awaited_once().await

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::replicator::HaltKind;
+use towpath_linker_mirror::partition::replicator::HaltKind;
 use towpath_plans::topics::identity::{TopicChange, TopicState};
 use towpath_wire::client::ClusterMetadata;
 

@@ -7,7 +7,7 @@ use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::cluster::removal::remove_records;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_mirror::maps::{Both, Maps, OffsetMapping, incarnation};
-use towpath_linker_mirror::replicator::{HaltKind, Replicator};
+use towpath_linker_mirror::partition::replicator::{HaltKind, Replicator};
 use towpath_plans::removal::{Basis, Removal, authorize};
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::OffsetSpec;

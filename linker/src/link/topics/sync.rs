@@ -19,8 +19,8 @@ use towpath_api::Difference;
 use towpath_linker_base::cluster::removal::alter_topic;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::idle::schedule::Poll;
-use towpath_linker_mirror::replicator::{CopiedLog, Direction, HaltKind, Replicator};
+use towpath_linker_base::schedule::Poll;
+use towpath_linker_mirror::partition::replicator::{CopiedLog, Direction, HaltKind, Replicator};
 use towpath_linker_mirror::{Mirror, MirroredPartition, SourceTopic};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::changes::Phase;
@@ -231,7 +231,7 @@ impl Follow {
     }
 
     async fn sync_until(&self, stop: CancellationToken) {
-        let interval = self.mirror.polls.topic_check();
+        let interval = self.mirror.schedule.topic_check();
         let mut urgency = Urgency::Urgent;
         loop {
             // Safe to cancel: the next run starts from what the clusters hold then.
@@ -243,11 +243,11 @@ impl Follow {
                 tracing::info!(link = %self.mirror.link, %error, "cannot compare the topics of both clusters; retrying");
             }
             let may_stretch =
-                polled.is_ok() && self.mirror.polls.rests_in_large_estate() && self.is_settled();
+                polled.is_ok() && self.mirror.schedule.rests_in_large_estate() && self.is_settled();
             *self.unstretched_due.lock() = may_stretch.then(|| self.mirror.env.next_tick(interval));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.polls.next(Poll::Cluster, interval), if may_stretch => urgency = Urgency::Periodic,
+                () = self.mirror.schedule.next(Poll::Cluster, interval), if may_stretch => urgency = Urgency::Periodic,
                 () = self.mirror.env.sleep_until_tick(interval), if !may_stretch => urgency = Urgency::Periodic,
                 // When a broker fails, many partitions request a comparison at once.
                 () = self.mirror.metadata_refresh_requested() => {
@@ -274,10 +274,10 @@ impl Follow {
         // As after a periodic comparison, the gates' own requests report a cluster that fails.
         let compared = tokio::time::timeout(REFRESH_MAX, self.sync_topics().boxed()).await;
         if !matches!(compared, Ok(Ok(()))) || !self.is_settled() {
-            self.mirror.polls.mark_active();
+            self.mirror.schedule.mark_active();
         }
         if let Some(due) = self.unstretched_due.lock().as_mut() {
-            *due = env.elapsed() + self.mirror.polls.topic_check();
+            *due = env.elapsed() + self.mirror.schedule.topic_check();
         }
     }
 
@@ -393,7 +393,7 @@ impl Follow {
         source: &ClusterMetadata,
     ) -> Result<(), LinkerError> {
         if *self.differences.lock() != found {
-            self.mirror.polls.mark_active();
+            self.mirror.schedule.mark_active();
         }
         *self.differences.lock() = found;
         update_alarms(&mut self.alarms.lock(), &problems, source);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::changes::{Change, Phase, alarm_kind};
 use towpath_plans::offset_copies::{OffsetChange, OffsetHistory, PolledOffsets};

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use towpath_env::Env;
 use towpath_linker_base::error::Side;
 use towpath_linker_groups::pause_limit::PauseLimit;
-use towpath_linker_mirror::replicator::IdleEnd;
+use towpath_linker_mirror::partition::replicator::IdleEnd;
 use towpath_plans::evidence::{Body, PauseBasis, PauseEnd, PauseKind, PauseStart};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::TopicPartition;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::seats::is_seat_member;
-use towpath_linker_mirror::padding::describe_writers;
+use towpath_linker_mirror::write::padding::describe_writers;
 use towpath_plans::gates::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWayInputs};
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::admin::{ActiveProducer, is_fenced};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::acls::Listing;
-use towpath_linker_mirror::padding::describe_writers;
+use towpath_linker_mirror::write::padding::describe_writers;
 use towpath_plans::acls::Writable;
 use towpath_wire::client::admin::list_transactions;
 use towpath_wire::client::{Capability, ClientError};

@@ -226,7 +226,7 @@ impl Work<'_> {
                 }
                 Some(()) = notices.consumed_at_target.recv() => {
                     self.rounds.forget_synced();
-                    group.link.mirror.polls.mark_active();
+                    group.link.schedule.mark_active();
                 }
                 poll = polling => {
                     // After a partial cutover, the members on the source may wait for the round's heartbeat.

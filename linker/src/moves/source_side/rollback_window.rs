@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_mirror::batch_times::Written;
-use towpath_linker_mirror::replicator::{Positions, Replicator};
+use towpath_linker_mirror::partition::batch_times::Written;
+use towpath_linker_mirror::partition::replicator::{Positions, Replicator};
 use towpath_wire::client::admin::first_batch;
 use towpath_wire::client::{ClientError, TopicPartition};
 

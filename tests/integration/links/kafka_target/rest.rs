@@ -10,12 +10,12 @@ use towpath_tests::wait;
 use super::{Estate, FAMILY, LIMIT, TOPIC, assert_done, partition};
 
 async fn observed_at_rest(mirror: &Mirror) {
-    wait::until("the family to rest", LIMIT, async || Ok(mirror.polls.is_resting().then_some(())))
+    wait::until("the family to rest", LIMIT, async || Ok(mirror.schedule.is_resting().then_some(())))
         .await
         .unwrap();
     let since_ms = Env::real().now_ms();
     wait::until("the written side to be observed during the rest", LIMIT, async || {
-        Ok((mirror.polls.is_resting() && mirror.tails_checked_ms() > since_ms).then_some(()))
+        Ok((mirror.schedule.is_resting() && mirror.tails_checked_ms() > since_ms).then_some(()))
     })
     .await
     .unwrap();

@@ -33,7 +33,7 @@ use super::inspector::SideError;
 use super::reader::{PartitionRange, ReadError, Reader};
 use super::session::{SAMPLE_OFFSETS, Session};
 use super::tally::SIDES;
-use crate::cores;
+use crate::limits::cores;
 use crate::maps::Both;
 
 /// Twice as many ranges are read at a time as the previous responses had batches for, and at least this many.

@@ -35,8 +35,8 @@ use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::cluster::acls::deny_acls;
 use towpath_linker_base::cluster::forwarding::secure_group_forwarding;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::schedule::Poll;
 use towpath_linker_mirror::Mirror;
-use towpath_linker_mirror::idle::schedule::Poll;
 
 use self::allowed::Allowed;
 
@@ -273,10 +273,10 @@ impl Rights {
             let complete = self.missing.lock().iter().all(|evaluated| !evaluated.right.is_required());
             // While a required permission is missing, frequent checks show the operator that a grant has
             // worked.
-            let check = self.mirror.polls.topic_check();
+            let check = self.mirror.schedule.topic_check();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.polls.next(Poll::Cluster, check * TOPIC_CHECKS_PER_POLL), if complete => {}
+                () = self.mirror.schedule.next(Poll::Cluster, check * TOPIC_CHECKS_PER_POLL), if complete => {}
                 () = env.sleep_until_tick(check), if !complete => {}
                 () = self.mirror.refused(), if complete => {}
             }

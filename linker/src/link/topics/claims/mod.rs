@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::gates::shell_word;
 use towpath_plans::topic_claims::{
     APPLICANTS_GROUP, CLAIMS_GROUP, Claim, ClaimState, Owner, Step, TopicUse, concluded, next_step,

@@ -209,7 +209,7 @@ impl RolloutWatch {
             if summary != watched.summary {
                 // The starvation check must notice that records have begun to wait for this group.
                 if summary.has_lag {
-                    self.link.mirror.polls.mark_active();
+                    self.link.schedule.mark_active();
                 }
                 watched.summary = summary;
                 watched.changed_at = requested;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::text::named;
-use towpath_linker_mirror::replicator::Replicator;
+use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix};
 use towpath_plans::model::format_rounded;
 use towpath_plans::rollout::{

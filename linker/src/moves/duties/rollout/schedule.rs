@@ -96,7 +96,7 @@ impl RolloutWatch {
     /// them. The arguments are the time of the latest poll, if it has found no alarm, or none that blocks a move.
     pub fn skip_round(&self, healthy_at: Option<Duration>, movable_at: Option<Duration>) -> bool {
         let now = self.link.env.elapsed();
-        let is_quiet = healthy_at.is_some_and(|at| self.link.mirror.polls.may_skip(at)) && self.is_quiet();
+        let is_quiet = healthy_at.is_some_and(|at| self.link.schedule.may_skip(at)) && self.is_quiet();
         let is_queued = self.polls.lock().demand.queued_moves > 0;
         let only_waits = is_queued
             && movable_at.is_some_and(|at| now < at + POLL_IN_QUEUE)
@@ -110,7 +110,7 @@ impl RolloutWatch {
 
     /// The records of another family do not end this family's rest.
     fn rests_in_large_estate(&self) -> bool {
-        self.link.plan.uses.is_empty() && self.link.mirror.polls.rests_in_large_estate()
+        self.link.plan.uses.is_empty() && self.link.schedule.rests_in_large_estate()
     }
 
     /// Whether the polls have long shown no change, and nothing depends on the next one.
@@ -135,7 +135,7 @@ impl RolloutWatch {
             && summary.held_fetchers == 0
             && !polls.rollout.had_members();
         let is_unchanged =
-            state.is_over() || polls.requested >= polls.changed_at + link.mirror.polls.quiet_after();
+            state.is_over() || polls.requested >= polls.changed_at + link.schedule.quiet_after();
         is_unchanged && !may_move && (!summary.has_lag || is_unused)
     }
 
