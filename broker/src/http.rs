@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_env::Problem;
 use towpath_http::{Bounds, Certificate, Counters, Server, TlsFiles};
 
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// The state behind the pages.
 #[derive(Clone, Default)]
@@ -27,7 +27,7 @@ pub enum Phase {
     Starting,
     WaitingForStore(Problem),
     Serving {
-        shared: Arc<Shared>,
+        shared: Arc<BrokerState>,
         registry: Registry,
     },
 }

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::WalKind;
 use crate::metadata::{Image, ObjectId};
-use crate::partition::{DECOMPRESSED_BYTES_MAX, Shared, WalEntry};
+use crate::partition::{DECOMPRESSED_BYTES_MAX, PartitionContext, WalEntry};
 use crate::storage::{SegmentError, byte_range, page_chunks, remaining_frames};
 use crate::zones::staging;
 
@@ -22,7 +22,7 @@ use crate::zones::staging;
 const CHUNK_BYTES_MAX: u64 = 8 << 20;
 
 /// Everything that a broker has stored of its records.
-pub(crate) struct Stored<'a>(pub &'a Shared);
+pub(crate) struct Stored<'a>(pub &'a PartitionContext);
 
 /// What is searched for.
 struct Wanted {
@@ -34,7 +34,7 @@ struct Wanted {
 impl Stored<'_> {
     /// The write-ahead log comes first, because records move from there to segments.
     pub async fn list(&self, with_wal: bool) -> Result<Vec<String>, Problem> {
-        let Shared { config, segments, .. } = self.0;
+        let PartitionContext { config, segments, .. } = self.0;
         let mut names = Vec::new();
         if with_wal && config.wal == WalKind::Disk {
             let mut files = tokio::fs::read_dir(&config.wal_directory).await.map_err(failed)?;

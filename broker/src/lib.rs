@@ -8,13 +8,16 @@
 
 #![forbid(unsafe_code)]
 
+mod acl;
 mod address;
 mod api;
 pub mod audit;
+mod authorizer;
 mod background;
 pub mod backup;
 mod bounds;
 mod broker;
+mod client;
 mod cluster;
 pub mod config;
 mod forward;
@@ -27,21 +30,22 @@ mod maintenance;
 pub mod metadata;
 mod metrics;
 mod partition;
+mod principal;
 mod progress;
 mod quota;
 mod request;
 mod safeguard;
 mod security;
 mod server;
-mod shared;
+mod state;
 mod storage;
 mod topic_use;
 mod transaction;
 pub mod trash;
+mod usage;
 mod zones;
 
 pub use background::Panicked;
 pub use broker::{Broker, Failed};
-pub use config::{BrokerConfig, Limits};
-pub use forward::SourceConfig;
+pub use config::{BrokerConfig, Limits, SourceConfig};
 pub use storage::WalKind;

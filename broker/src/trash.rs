@@ -15,8 +15,8 @@ use crate::metadata::config::{ConfigDef, DELETE_TOPIC_ENABLE, DELETED_TOPIC_RETE
 use crate::metadata::entry::PARTITIONS_MAX;
 use crate::metadata::entry::trash_changed::{TrashChanged, TrashStep};
 use crate::metadata::{Entry, Format, Image, Metadata, ProposeError, Rejection, TopicDeleted, TopicImage};
-use crate::security::Principal;
-use crate::shared::Shared;
+use crate::principal::Principal;
+use crate::state::BrokerState;
 
 const PURGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Longer than a takeover of the controller, and than the poll interval of an idle broker.
@@ -147,7 +147,7 @@ impl SteadyClock {
     }
 }
 
-pub(crate) async fn purge_when_due(broker: Arc<Shared>) {
+pub(crate) async fn purge_when_due(broker: Arc<BrokerState>) {
     let mut clock = SteadyClock::default();
     loop {
         broker.env.sleep(PURGE_INTERVAL).await;
@@ -161,7 +161,7 @@ pub(crate) async fn purge_when_due(broker: Arc<Shared>) {
     }
 }
 
-async fn purge(broker: &Shared, clock: &mut SteadyClock) -> Result<(), ProposeError> {
+async fn purge(broker: &BrokerState, clock: &mut SteadyClock) -> Result<(), ProposeError> {
     // An operator may just have extended the retention.
     let image = broker.metadata.refresh().await?;
     let topics = clock.due(&image, broker.env.now_ms(), broker.env.elapsed());
@@ -173,7 +173,7 @@ async fn purge(broker: &Shared, clock: &mut SteadyClock) -> Result<(), ProposeEr
 }
 
 /// Reports to the command that every broker serves the topics that are restored in `image`.
-pub(crate) async fn confirm_restores(broker: &Shared, image: &Image) -> Result<(), ProposeError> {
+pub(crate) async fn confirm_restores(broker: &BrokerState, image: &Image) -> Result<(), ProposeError> {
     if let Some(cluster) = &broker.cluster {
         cluster.propagate().await;
     }

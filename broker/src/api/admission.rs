@@ -12,7 +12,7 @@ use super::Dispatch;
 use crate::cluster::Cluster;
 use crate::safeguard::Safeguard;
 use crate::server::{Answer, CloseReason, Request, Started};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::LeaseError;
 
 /// For how long after a partition's arrival requests wait for its coordinator to load. Clients would retry
@@ -74,7 +74,7 @@ fn changes_metadata(api_key: i16) -> bool {
     )
 }
 
-fn is_coordinator_loading(broker: &Shared, api_key: i16) -> bool {
+fn is_coordinator_loading(broker: &BrokerState, api_key: i16) -> bool {
     use ApiKey::*;
     match ApiKey::try_from(api_key) {
         Ok(

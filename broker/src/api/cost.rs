@@ -14,9 +14,9 @@ use towpath_wire::guard::Size;
 
 use super::dispatch::Call;
 use crate::config::Limits;
-use crate::security::Principal;
+use crate::principal::Principal;
 use crate::server::{Answer, Charge, CloseReason, Shares, Started};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// A request or a response of at most this size reserves nothing, so it never waits for other clients.
 const FREE_BYTES: usize = 512 * 1024;
@@ -144,7 +144,7 @@ pub fn budget(limits: &Limits, held: IntGauge) -> CostBudget {
 
 /// The sender of a request.
 pub struct Payer {
-    broker: Arc<Shared>,
+    broker: Arc<BrokerState>,
     principal: Principal,
     share: Share,
 }

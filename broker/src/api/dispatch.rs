@@ -17,18 +17,17 @@ use towpath_wire::{private, versions};
 
 use super::cost::{Cost, Payer};
 use super::*;
+use crate::acl::{Operation, Resource};
+use crate::client::ClientContext;
+use crate::principal::Principal;
 use crate::quota::Stopwatch;
-use crate::security::Principal;
-use crate::security::acl::{Operation, Resource};
-use crate::server::{
-    Answer, ClientContext, CloseReason, Handler, Request, Response, Started, head as response_head,
-};
-use crate::shared::Shared;
+use crate::server::{Answer, CloseReason, Handler, Request, Response, Started, head as response_head};
+use crate::state::BrokerState;
 use crate::storage::Lease;
 
 /// Dispatches the requests of one connection.
 pub struct Dispatch {
-    pub(super) broker: Arc<Shared>,
+    pub(super) broker: Arc<BrokerState>,
     client: ClientContext,
     /// Of the request that is being begun.
     pub(super) stopwatch: Option<Arc<Stopwatch>>,
@@ -39,7 +38,7 @@ pub struct Dispatch {
 /// A request, without its body, as handlers get it.
 pub struct Call {
     /// The broker.
-    pub broker: Arc<Shared>,
+    pub broker: Arc<BrokerState>,
     /// The client that sent it.
     pub client: ClientContext,
     /// The request's header.
@@ -50,7 +49,7 @@ pub struct Call {
 
 impl Dispatch {
     /// Dispatches the requests of `client`.
-    pub fn new(broker: Arc<Shared>, client: ClientContext) -> Dispatch {
+    pub fn new(broker: Arc<BrokerState>, client: ClientContext) -> Dispatch {
         Dispatch { broker, client, stopwatch: None, latest_api_key: None, produce_version: None }
     }
 
@@ -341,12 +340,18 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
         }
         private::DESCRIBE_BROKERS => Some(describe_brokers::handle(broker, ctx).boxed().await.encode()),
         private::TOPIC_USE => Some(
-            super::topic_use::handle(broker, private::TopicUseRequest::decode(&body)?).boxed().await.encode(),
-        ),
-        private::INSPECT_STORE => Some(
-            Box::pin(super::inspect_store::handle(broker, private::InspectStoreRequest::decode(&body)?))
+            super::private::topic_use::handle(broker, private::TopicUseRequest::decode(&body)?)
+                .boxed()
                 .await
                 .encode(),
+        ),
+        private::INSPECT_STORE => Some(
+            Box::pin(super::private::inspect_store::handle(
+                broker,
+                private::InspectStoreRequest::decode(&body)?,
+            ))
+            .await
+            .encode(),
         ),
         _ => None,
     };

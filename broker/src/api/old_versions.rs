@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use towpath_wire::frame::RequestHead;
 use towpath_wire::guard::translate;
 
-use super::describe_configs::Source;
+use super::admin::describe_configs::Source;
 use super::dispatch::{Call, Dispatch, read, refuse};
 use crate::server::{Answer, CloseReason, Request, Started};
 

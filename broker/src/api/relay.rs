@@ -16,7 +16,7 @@ use kafka_protocol::protocol::Decodable;
 use towpath_wire::guard::check_request;
 
 use super::dispatch::{Call, read};
-use super::{delete_records, describe_producers, list_offsets, offset_for_leader_epoch};
+use super::records::{delete_records, describe_producers, list_offsets, offset_for_leader_epoch};
 use crate::zones::message::{self, Blob, Request};
 use crate::zones::placement;
 

@@ -3,9 +3,9 @@
 //! The object store provides the redundancy, so the factor has no effect. But Terraform, Strimzi and Kafka's tools
 //! count a partition's replicas, and try to correct a number that differs from the one that they have requested.
 
+use crate::client::{ClientContext, Library};
 use crate::metadata::TopicImage;
 use crate::metadata::config::{Configs, REPLICATION_FACTOR};
-use crate::server::{ClientContext, Library};
 
 /// This bounds the size of Metadata responses.
 const FACTOR_MAX: usize = 16;

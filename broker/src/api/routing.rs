@@ -10,14 +10,14 @@ use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
 use super::replication_factor::{self, Listed};
+use crate::client::{ClientContext, Library};
 use crate::metadata::{Image, PartitionImage, TopicImage};
-use crate::server::{ClientContext, Library};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::zones::placement::{self, Fronts};
 
 /// The brokers as the clients of one listener see them.
 pub struct Routing<'a> {
-    broker: &'a Shared,
+    broker: &'a BrokerState,
     client: &'a ClientContext,
     image: &'a Image,
     /// The zone that the client's ID names.
@@ -49,7 +49,7 @@ pub struct Replicas {
 }
 
 impl<'a> Routing<'a> {
-    pub fn new(broker: &'a Shared, client: &'a ClientContext, image: &'a Image) -> Routing<'a> {
+    pub fn new(broker: &'a BrokerState, client: &'a ClientContext, image: &'a Image) -> Routing<'a> {
         Routing {
             broker,
             client,

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::api_error::ApiError;
 use crate::metadata::{Image, TopicImage};
 use crate::partition::Partition;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// `authorized_operations` when the client did not request them.
 pub const OPERATIONS_NOT_REQUESTED: i32 = i32::MIN;
@@ -21,13 +21,13 @@ pub fn topic_name(name: &str) -> TopicName {
 }
 
 /// This broker's id on the wire.
-pub fn node_id(broker: &Shared) -> BrokerId {
+pub fn node_id(broker: &BrokerState) -> BrokerId {
     BrokerId(broker.config.node_id)
 }
 
 /// Checks a manual replica assignment. Scripts written for a larger cluster name other brokers. They are
 /// accepted: the object store keeps the copies, and the brokers choose the leaders.
-pub fn check_assignment(broker: &Shared, assigned: &[BrokerId]) -> Result<(), ApiError> {
+pub fn check_assignment(broker: &BrokerState, assigned: &[BrokerId]) -> Result<(), ApiError> {
     let brokers: Vec<i32> = broker.metadata.image().brokers.keys().copied().collect();
     let is_set = !assigned.is_empty() && BTreeSet::from_iter(assigned).len() == assigned.len();
     let message = match broker.config.strict_replication_factor {
@@ -44,7 +44,7 @@ pub fn check_assignment(broker: &Shared, assigned: &[BrokerId]) -> Result<(), Ap
 
 /// The partition `index` of the topic `name`.
 pub fn partition_by_name(
-    broker: &Shared,
+    broker: &BrokerState,
     image: &Image,
     name: &str,
     index: i32,
@@ -55,7 +55,7 @@ pub fn partition_by_name(
 
 /// The partition `index` of `topic`.
 pub fn partition_of(
-    broker: &Shared,
+    broker: &BrokerState,
     topic: &TopicImage,
     index: i32,
 ) -> Result<Arc<Partition>, ResponseError> {

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::cut;
 use crate::metadata::Entry;
 use crate::metadata::entry::{BackupChanged, BackupStep, Origin};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// A backup that is not renewed for this long stops pinning objects.
 pub(super) const ABANDONED_AFTER: Duration = Duration::from_secs(600);
@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// With the default `maintenance_interval_ms`, a single broker reads the log as often as a broker of a cluster.
 const POLLS_PER_ROUND: u32 = 6;
 
-pub async fn serve(broker: Arc<Shared>) {
+pub async fn serve(broker: Arc<BrokerState>) {
     // When this broker first saw the latest renewal of each backup. The command's clock does not matter.
     let mut renewals = BTreeMap::<(Uuid, u64), Duration>::new();
     let mut changes = broker.metadata.changes();

@@ -28,7 +28,7 @@ use crate::metadata::entry::BackupStep;
 use crate::metadata::{Entry, Image, IndexObject, ObjectId, portable};
 use crate::partition::merged_snapshot;
 use crate::safeguard::Safeguard;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::SegmentStore;
 
 /// If the controller fails, a broker resumes its uploads and its acknowledgements after these times.
@@ -58,7 +58,11 @@ type StepRequest = (Step, oneshot::Sender<StepResponse>);
 #[derive(Default)]
 pub struct Participation(Mutex<Option<(Uuid, mpsc::Sender<StepRequest>)>>);
 
-pub async fn respond(broker: &Arc<Shared>, attempt: Uuid, step: Step) -> Result<StepResponse, PeerError> {
+pub async fn respond(
+    broker: &Arc<BrokerState>,
+    attempt: Uuid,
+    step: Step,
+) -> Result<StepResponse, PeerError> {
     if step == Step::Prepare {
         let (sender, requests) = mpsc::channel(1);
         *broker.backup_cut.0.lock() = Some((attempt, sender));
@@ -79,7 +83,7 @@ pub async fn respond(broker: &Arc<Shared>, attempt: Uuid, step: Step) -> Result<
 }
 
 /// Ends early if a step is late, or is not the expected one.
-async fn take_part(broker: &Shared, mut requests: mpsc::Receiver<StepRequest>) -> Option<()> {
+async fn take_part(broker: &BrokerState, mut requests: mpsc::Receiver<StepRequest>) -> Option<()> {
     let storage = &broker.partitions.shared;
     let uploader = broker.partitions.maintenance.uploader();
     let response = |entries| StepResponse { version: broker.metadata.image().version, entries };
@@ -114,13 +118,13 @@ async fn expect(
 
 /// The controller's side of one attempt.
 struct Attempt<'a> {
-    broker: &'a Arc<Shared>,
+    broker: &'a Arc<BrokerState>,
     id: Uuid,
     participants: Vec<i32>,
 }
 
 /// Fails if the cluster's members change meanwhile.
-pub(super) async fn take(broker: &Arc<Shared>) -> Result<BackupStep, Problem> {
+pub(super) async fn take(broker: &Arc<BrokerState>) -> Result<BackupStep, Problem> {
     let image = broker.metadata.image();
     let serving = image.brokers.keys().copied().filter(|id| image.cluster.is_none() || image.is_serving(*id));
     let attempt = Attempt { broker, id: broker.env.uuid(), participants: serving.collect() };
@@ -198,7 +202,7 @@ impl Attempt<'_> {
 }
 
 /// Puts a temporary object in the form of an index object, which the sweep and the audit already handle.
-async fn put(broker: &Shared, content: Bytes) -> IndexObject {
+async fn put(broker: &BrokerState, content: Bytes) -> IndexObject {
     let id = ObjectId(broker.env.uuid());
     let object = IndexObject { id, length: content.len() as u32, checksum: crc32c::crc32c(&content) };
     broker.partitions.shared.segments.put_without_batches(id, content).await;

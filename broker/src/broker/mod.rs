@@ -31,11 +31,12 @@ use towpath_wire::client::{Mechanism, Protocol};
 
 use self::process::Process;
 use self::wal_fallback::Start;
-use crate::api::Dispatch;
-use crate::api::cost;
-use crate::api::fetch::session::FetchSessions;
-use crate::api::produce::lingering::await_kafkajs_producers;
+use crate::api::records::fetch::session::FetchSessions;
+use crate::api::records::produce::lingering::await_kafkajs_producers;
+use crate::api::{Dispatch, cost};
+use crate::authorizer::Authorizer;
 use crate::background::{Background, Panicked};
+use crate::client::Endpoint;
 use crate::cluster::{self, Cluster, Membership, Transport};
 use crate::config::{BrokerConfig, address};
 use crate::forward::Forwarding;
@@ -47,10 +48,10 @@ use crate::metrics::ServerMetrics;
 use crate::partition::{Partitions, WalLocation};
 use crate::progress::with_progress;
 use crate::quota::Quotas;
+use crate::security::Users;
 use crate::security::oauth::AccessTokens;
-use crate::security::{Authorizer, Users};
-use crate::server::{Endpoint, FailedLogins, Listener, ListenerContext, Shares};
-use crate::shared::Shared;
+use crate::server::{FailedLogins, Listener, ListenerContext, ProduceWindow, Shares};
+use crate::state::BrokerState;
 use crate::storage::{ObjectMetrics, OpenWalStore, Registration, Stores, WalError, open_by_url};
 use crate::topic_use::TopicUses;
 use crate::transaction::{Links, Transactions};
@@ -58,7 +59,7 @@ use crate::zones::Zones;
 
 /// A running broker.
 pub struct Broker {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<BrokerState>,
     process: Process,
     connections: TaskTracker,
     listener: Background,
@@ -131,13 +132,13 @@ impl Broker {
         .boxed()
     }
 
-    fn serve(process: Process, shared: Arc<Shared>, sockets: Vec<TcpListener>) -> Broker {
+    fn serve(process: Process, shared: Arc<BrokerState>, sockets: Vec<TcpListener>) -> Broker {
         let endpoints = &process.endpoints;
         let connections = TaskTracker::new();
         let context = ListenerContext {
             peer_listener: shared.config.cluster.as_ref().and_then(|cluster| cluster.listener.clone()),
             limits: shared.config.limits.clone(),
-            produce_window: shared.config.produce_window(),
+            produce_window: ProduceWindow::configured(&shared.config),
             metrics: shared.metrics.clone(),
             refusals: Arc::clone(&shared.refusals),
             has_guests: endpoints.iter().any(|endpoint| endpoint.protocol != Protocol::Plaintext),
@@ -176,7 +177,7 @@ impl Broker {
         let log = store_watch::watch_metadata_log(Arc::clone(&shared));
         front.spawn_until("the check of the metadata log", shared.stopping.clone(), Box::pin(log));
         let broker = Broker { shared, process, connections, listener: front };
-        let Shared { config, store_url, .. } = &*broker.shared;
+        let BrokerState { config, store_url, .. } = &*broker.shared;
         tracing::info!(address = %broker.address(), node = config.node_id, store = store_url, "broker ready");
         for endpoint in broker.process.endpoints.iter().skip(1) {
             tracing::info!(address = %endpoint.address, listener = endpoint.name, "also listening");
@@ -209,7 +210,7 @@ impl Broker {
         let (shared, listener, pages) =
             (Arc::clone(&self.shared), self.listener.clone(), self.process.http_tasks.clone());
         async move {
-            let Shared { partitions, groups, transactions, metadata, forwarding, .. } = &*shared;
+            let BrokerState { partitions, groups, transactions, metadata, forwarding, .. } = &*shared;
             let cluster_tasks =
                 shared.cluster.as_ref().map_or_else(Background::new, |cluster| cluster.tasks().clone());
             let violation = store_watch::first_problem(shared.store_violation.subscribe());
@@ -297,7 +298,7 @@ impl Broker {
 }
 
 /// Ends the background work of a broker that accepts no more connections.
-async fn shut_down(shared: &Shared, connections: Option<&TaskTracker>) {
+async fn shut_down(shared: &BrokerState, connections: Option<&TaskTracker>) {
     let limit = Duration::from_millis(shared.config.limits.drain_timeout_ms);
     shared.stopping.cancel();
     shared.handover.release_all();
@@ -319,7 +320,7 @@ async fn shut_down(shared: &Shared, connections: Option<&TaskTracker>) {
 
 /// Whether another process has replaced a fenced broker of a cluster shows when the broker tries to join
 /// again.
-fn wal_failure(shared: &Shared, error: WalError) -> Failed {
+fn wal_failure(shared: &BrokerState, error: WalError) -> Failed {
     match &shared.cluster {
         Some(cluster) if matches!(error, WalError::Fenced(_)) || cluster.evicted.is_cancelled() => {
             cluster.evicted.cancel();
@@ -394,7 +395,7 @@ async fn open(
     env: Env,
     endpoints: &[Arc<Endpoint>],
     registry: &Registry,
-) -> Result<Shared, Problem> {
+) -> Result<BrokerState, Problem> {
     let bug = |error: prometheus::Error| Problem::without_fix(format!("bug: {error}"));
     let OpenStore { url: store_url, client, wal_client, open_wal, start } = store;
     let objects = ObjectMetrics::register(registry).map_err(bug)?;
@@ -495,7 +496,7 @@ async fn open(
     let zones = Arc::new(zones.map_err(bug)?);
     let limits = &config.limits;
     drop(heartbeats.map(DropGuard::disarm));
-    Ok(Shared {
+    Ok(BrokerState {
         cluster,
         users,
         tokens,

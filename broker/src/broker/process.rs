@@ -17,12 +17,12 @@ use super::sockets::{self, Socket};
 use super::{Broker, Failed, OpenStore, open, open_store, shut_down};
 use crate::background::Background;
 use crate::bounds;
+use crate::client::Endpoint;
 use crate::cluster::{self, Membership, Tcp, Transport};
 use crate::config::BrokerConfig;
 use crate::http::{self, Pages, Phase};
 use crate::security::PrincipalMapping;
-use crate::server::Endpoint;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::WalError;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -138,7 +138,7 @@ impl Process {
         Ok(Broker::serve(self, shared, listeners))
     }
 
-    async fn attempt(&mut self, registry: &Registry) -> Result<Arc<Shared>, Problem> {
+    async fn attempt(&mut self, registry: &Registry) -> Result<Arc<BrokerState>, Problem> {
         self.membership.begin_attempt();
         let (config, store, membership) = (self.config.clone(), self.store.clone(), self.membership.clone());
         let opened =

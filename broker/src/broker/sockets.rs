@@ -7,9 +7,9 @@ use tokio::net::{TcpListener, TcpSocket};
 use towpath_env::{Env, Problem};
 
 use super::advertised::advertised;
+use crate::client::Endpoint;
 use crate::config::ListenerConfig;
 use crate::security::{PrincipalMapping, ServerTls};
-use crate::server::Endpoint;
 
 const BACKLOG: u32 = 1_024;
 

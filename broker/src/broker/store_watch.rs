@@ -13,7 +13,7 @@ use towpath_shared_log::{CheckedStore, IntegrityCheck};
 
 use crate::jobs::Job;
 use crate::metadata::LogWatch;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::WalError;
 
 /// Of the checks while the broker acknowledges records. In the main store they only stop the broker sooner.
@@ -21,7 +21,7 @@ const MAIN_STORE_INTERVAL: Duration = Duration::from_secs(30);
 const WAL_STORE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Ends all acknowledgements once a store has lost put-if-absent. [`super::Broker::failed`] then stops the broker.
-pub(super) async fn watch_put_if_absent(broker: Arc<Shared>) {
+pub(super) async fn watch_put_if_absent(broker: Arc<BrokerState>) {
     let storage = &broker.partitions.shared;
     let mut wal_store = None;
     if let Some(url) = &storage.wal_store
@@ -68,7 +68,7 @@ pub(super) fn writer_name(node_id: i32) -> String {
     format!("broker-{node_id}")
 }
 
-pub(super) async fn watch_metadata_log(broker: Arc<Shared>) {
+pub(super) async fn watch_metadata_log(broker: Arc<BrokerState>) {
     let mut log = LogWatch::new(broker.metadata.clone());
     loop {
         broker.env.sleep(IntegrityCheck::INTERVAL).await;

@@ -12,7 +12,7 @@ use towpath_env::Problem;
 use super::outage::{RequestKind, outage_of, try_request};
 use super::wal_store;
 use crate::metadata::Image;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::{StorageConfig, Stores};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ async fn can_do_without(
 }
 
 /// Resolves when the WAL should return from the main store to the configured one.
-pub(super) async fn await_return(broker: &Shared) {
+pub(super) async fn await_return(broker: &BrokerState) {
     let (config, storage) = (broker.config.storage(), &broker.partitions.shared);
     let (Some(url), None) = (&config.wal_store, &storage.wal_store) else {
         return std::future::pending().await;

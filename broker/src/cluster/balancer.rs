@@ -11,7 +11,7 @@ use super::placement::{Placed, even_counts, even_loads, is_uneven, mean};
 use super::{Cluster, PeerRequest, transfer};
 use crate::jobs::Job;
 use crate::metadata::{Image, Incarnation, PartitionId};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The controller acts when a broker's load has differed from the mean by this many percent for
@@ -23,7 +23,7 @@ const REST_MS: i64 = 300_000;
 /// The delay after a round in which a transfer was skipped or failed.
 const RETRY: Duration = Duration::from_secs(2);
 
-pub(super) async fn balance(broker: Arc<Shared>, cluster: Arc<Cluster>) {
+pub(super) async fn balance(broker: Arc<BrokerState>, cluster: Arc<Cluster>) {
     let mut balancer = Balancer { broker: &broker, cluster: &cluster, relieved: BTreeSet::new() };
     let mut filled = BTreeSet::<Incarnation>::new();
     let mut even_at = cluster.env.elapsed();
@@ -72,7 +72,7 @@ enum Goal {
 }
 
 struct Balancer<'a> {
-    broker: &'a Shared,
+    broker: &'a BrokerState,
     cluster: &'a Cluster,
     /// The partitions that moved because of their load. Only these rest: a takeover or a fill may have placed
     /// a partition blindly.
@@ -129,7 +129,7 @@ impl Balancer<'_> {
 }
 
 /// Transfers this broker's pinned partitions to the first of their replicas that is up.
-pub(super) async fn follow_pins(broker: Arc<Shared>, cluster: Arc<Cluster>) {
+pub(super) async fn follow_pins(broker: Arc<BrokerState>, cluster: Arc<Cluster>) {
     let own = cluster.me.node_id;
     let misplaced = |image: &Image| -> BTreeMap<PartitionId, i32> {
         let owned = image.placements().filter(|(_, placement)| placement.owner == own);

@@ -7,8 +7,8 @@ use towpath_env::Problem;
 use towpath_wire::client::Protocol;
 
 use super::heartbeats::HEARTBEAT_INTERVAL;
+use crate::client::Endpoint;
 use crate::config::{BrokerConfig, ClusterConfig};
-use crate::server::Endpoint;
 use crate::storage::WalKind;
 
 impl ClusterConfig {

@@ -11,7 +11,7 @@ use super::transfer::log_transfers;
 use super::{Cluster, LEASE, placement};
 use crate::metadata::entry::StateChange;
 use crate::metadata::{Image, Incarnation, MemberState};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 const TICK: Duration = Duration::from_millis(50);
 /// A longer gap between two ticks is a pause of this broker, during which it could not receive heartbeats.
@@ -26,7 +26,7 @@ const FIRST_CONTACT: Duration = Duration::from_secs(5);
 const TAKEOVER_RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Starts a detector for each other broker that has ever joined.
-pub(super) async fn watch_members(broker: Arc<Shared>, cluster: Arc<Cluster>) {
+pub(super) async fn watch_members(broker: Arc<BrokerState>, cluster: Arc<Cluster>) {
     let mut watched = BTreeSet::from([cluster.me.node_id]);
     loop {
         cluster.metadata.wait_for(|image| image.members().count() > watched.len()).await;
@@ -39,7 +39,7 @@ pub(super) async fn watch_members(broker: Arc<Shared>, cluster: Arc<Cluster>) {
 }
 
 struct Detector {
-    broker: Arc<Shared>,
+    broker: Arc<BrokerState>,
     cluster: Arc<Cluster>,
     node_id: i32,
 }

@@ -17,11 +17,11 @@ use super::membership::stop_when_evicted;
 use super::metrics::ClusterMetrics;
 use super::{Cluster, Membership, Transport, balancer, detector, load, placement, preflight, transfer};
 use crate::background::Background;
+use crate::client::Endpoint;
 use crate::config::{BrokerConfig, address};
 use crate::metadata::entry::{BrokerJoined, StateChange};
 use crate::metadata::{BrokerRegistered, Entry, Format, Image, MemberState, Metadata};
-use crate::server::Endpoint;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// How long a starting broker lets the takeover of its previous process continue. Otherwise a crash loop
 /// would keep interrupting it.
@@ -127,7 +127,7 @@ impl Cluster {
 }
 
 /// Declares a broker that has recovered its WAL up, and starts its work for the cluster.
-pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
+pub async fn serve(broker: &Arc<BrokerState>) -> Result<(), Problem> {
     let Some(cluster) = &broker.cluster else { return Ok(()) };
     cluster.await_running_peers().await;
     if let Err(error) = cluster.change_state(cluster.me, StateChange::Up).await {
@@ -157,7 +157,7 @@ pub async fn serve(broker: &Arc<Shared>) -> Result<(), Problem> {
 
 /// Transfers all partitions to other brokers. Those that are left after `limit` are taken over once this
 /// broker has stopped.
-pub async fn drain(broker: &Arc<Shared>, limit: Duration) {
+pub async fn drain(broker: &Arc<BrokerState>, limit: Duration) {
     let Some(cluster) = broker.cluster.clone().filter(|_| !broker.partitions.shared.wal.has_failed()) else {
         return;
     };

@@ -11,7 +11,7 @@ use towpath_wire::private::{RecordBytes, WalStatus};
 use super::{Cluster, LEASE};
 use crate::metadata::PartitionId;
 use crate::partition::Partition;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::WalError;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -105,7 +105,7 @@ impl Cluster {
 }
 
 /// Samples the load and the WAL, and updates the gauges.
-pub(super) async fn sample_periodically(broker: Arc<Shared>, cluster: Arc<Cluster>) {
+pub(super) async fn sample_periodically(broker: Arc<BrokerState>, cluster: Arc<Cluster>) {
     let (storage, metrics) = (&broker.partitions.shared, &cluster.metrics);
     let durable = storage.wal.durable();
     loop {

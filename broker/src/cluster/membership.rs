@@ -13,7 +13,7 @@ use super::delays::OwnStalls;
 use super::heartbeats::HEARTBEAT_INTERVAL;
 use crate::maintenance::successor;
 use crate::metadata::{Image, Incarnation, Metadata};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::{FencedBy, WalError};
 
 /// How long a broker keeps its clients while it reaches neither the store nor another broker.
@@ -80,7 +80,7 @@ impl Membership {
 /// An idle broker would not find the fence in its WAL, and neither would a broker without the store. The
 /// clients of the latter would wait for their request timeouts, although other brokers already serve their
 /// partitions.
-pub(super) async fn stop_when_evicted(broker: Arc<Shared>, cluster: Arc<Cluster>) {
+pub(super) async fn stop_when_evicted(broker: Arc<BrokerState>, cluster: Arc<Cluster>) {
     let own = cluster.me;
     tokio::select! {
         () = cluster.metadata.wait_for(|image| image.incarnation(own.node_id) != own) => {}

@@ -10,9 +10,9 @@ use towpath_env::Problem;
 
 use super::heartbeats::Heartbeat;
 use super::{PeerError, PeerRequest, Transport, requests};
+use crate::client::Endpoint;
 use crate::config::{BrokerConfig, address};
 use crate::metadata::{Image, Incarnation, Member};
-use crate::server::Endpoint;
 
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 

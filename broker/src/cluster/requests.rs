@@ -16,10 +16,10 @@ use super::load::Load;
 use super::same_store::Tokens;
 use super::transport::{Lane, Transport};
 use crate::backup::cut::Step;
+use crate::client::ClientContext;
 use crate::group::Notice;
 use crate::metadata::{Image, Incarnation, PartitionId};
 use crate::partition::Marker;
-use crate::server::ClientContext;
 use crate::transaction::{Forward, Markers, Verify};
 use crate::zones::message::Blob;
 

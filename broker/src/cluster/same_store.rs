@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::heartbeats::Heartbeat;
 use super::{Cluster, Envelope, PeerError};
 use crate::metadata::Image;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// An older version sends no tokens, and omits them from its checkpoints. Only the epoch is compared then.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub(super) struct Tokens {
     pub to: Option<Uuid>,
 }
 
-impl Shared {
+impl BrokerState {
     /// False for an unproven broker.
     pub(crate) fn shares_store(&self, image: &Image, node_id: i32) -> bool {
         self.cluster.as_ref().is_none_or(|cluster| cluster.shares_store(image, node_id))

@@ -16,7 +16,7 @@ use crate::maintenance::Transfer;
 use crate::metadata::{Image, PartitionId};
 use crate::partition::HANDED_BYTES_MAX;
 use crate::safeguard::Safeguard;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// A larger backlog is uploaded before the freeze, at most this many times: producers refill it meanwhile.
 const BACKLOG_BYTES_MAX: usize = 1 << 20;
@@ -48,7 +48,7 @@ impl Cluster {
 }
 
 /// The receiver's part: takes over the measured load, and fills the cache for its coordinators.
-pub async fn prepare(broker: &Shared, cluster: &Cluster, partitions: Vec<(PartitionId, Load)>) {
+pub async fn prepare(broker: &BrokerState, cluster: &Cluster, partitions: Vec<(PartitionId, Load)>) {
     let image = broker.metadata.image();
     let internal =
         partitions.iter().filter(|(id, _)| image.topic_by_id(id.0).is_some_and(|topic| topic.internal));
@@ -62,7 +62,7 @@ pub async fn prepare(broker: &Shared, cluster: &Cluster, partitions: Vec<(Partit
 ///
 /// If the future is dropped, frozen partitions stay frozen: the commit may still take effect.
 pub async fn transfer(
-    broker: &Shared,
+    broker: &BrokerState,
     cluster: &Cluster,
     mut owners: BTreeMap<PartitionId, i32>,
     reason: String,
@@ -129,7 +129,7 @@ pub async fn transfer(
 }
 
 /// Removes the partitions for which a link's move is in progress.
-fn skip_busy(broker: &Shared, owners: &mut BTreeMap<PartitionId, i32>) {
+fn skip_busy(broker: &BrokerState, owners: &mut BTreeMap<PartitionId, i32>) {
     let moving = broker.groups.moving_partitions(&broker.metadata.image());
     owners.retain(|id, _| !moving.contains(id));
 }

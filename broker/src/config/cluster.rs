@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use towpath_wire::client::Security;
 
-use crate::security::Principal;
+use crate::principal::Principal;
 
 /// The longest lease of a WAL, and how long a broker relies on its metadata. The latter must be the same on
 /// all brokers.

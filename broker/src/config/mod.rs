@@ -5,8 +5,11 @@
 //! [`crate::Broker::start`]. Unknown keys are rejected, so that a typing error is not a silent default.
 
 mod cluster;
+mod groups;
 mod listeners;
 mod oauth;
+mod sources;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,15 +21,14 @@ use towpath_wire::client::Secret;
 
 pub use self::cluster::ClusterConfig;
 pub(crate) use self::cluster::LEASE;
+pub use self::groups::{GroupConfig, MigrationPolicy};
 pub use self::listeners::{ClientAuth, ListenerConfig, TlsFiles, both_forms};
 pub use self::oauth::OauthConfig;
+pub use self::sources::SourceConfig;
+pub use self::transactions::TransactionConfig;
 pub use crate::address::address;
-pub use crate::forward::SourceConfig;
-use crate::group::GroupConfig;
-use crate::security::{AuthorizerKind, Principal};
-use crate::server::ProduceWindow;
+use crate::principal::Principal;
 use crate::storage::{StorageConfig, WalKind};
-use crate::transaction::TransactionConfig;
 
 /// Kafka's default for `socket.request.max.bytes`: no client is configured to send more.
 const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
@@ -140,6 +142,17 @@ pub struct BrokerConfig {
     pub limits: Limits,
 }
 
+/// What decides which requests of a client are allowed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AuthorizerKind {
+    /// Nothing: every client may do everything.
+    #[default]
+    None,
+    /// ACLs, kept in the metadata.
+    Acls,
+}
+
 impl Default for BrokerConfig {
     fn default() -> BrokerConfig {
         BrokerConfig {
@@ -195,17 +208,6 @@ impl BrokerConfig {
             wal_lease: self.storage.wal_lease.min(if self.cluster.is_some() { LEASE } else { Duration::MAX }),
             store_is_folder: self.store.as_ref().is_none_or(|url| url.starts_with("file:")),
             ..self.storage.clone()
-        }
-    }
-
-    /// The effective `inflight_produces_max`. The object WAL acknowledges in batches, by default four times
-    /// per second. At that pace 64 requests of 16 KiB would cap a connection at 4 MB/s, so more small
-    /// requests may wait.
-    pub(crate) fn produce_window(&self) -> ProduceWindow {
-        let window = ProduceWindow::of(self.limits.inflight_produces());
-        match (self.limits.inflight_produces_max, self.wal) {
-            (None, WalKind::Object) => window.with_small_requests(),
-            _ => window,
         }
     }
 }

@@ -27,6 +27,7 @@ use towpath_wire::client::admin::{GroupDescription, describe_groups};
 use towpath_wire::client::{Client, ClientError, Connection, To};
 
 use super::Bypass;
+use crate::client::SourceConnections;
 use crate::group::classic::{JoinInput, JoinResult, JoinedMember, LeaveInput, SyncInput, SyncResult};
 use crate::group::consumer::{HeartbeatInput, HeartbeatResult, Rejection};
 use crate::group::records::{OffsetRecord, by_topic};
@@ -45,11 +46,6 @@ const SINGLE_GROUP_FETCH_UNTIL: i16 = 7;
 /// The leader epochs of one cluster mean nothing on the other. A Java consumer that sees a higher epoch than
 /// its cluster's waits for newer metadata forever.
 const NO_EPOCH: i32 = -1;
-
-/// One client connection's idle connections to source coordinators, by group. Clients cannot share them,
-/// because a broker reads nothing else from a connection while a JoinGroup waits.
-#[derive(Clone, Default)]
-pub struct SourceConnections(Arc<Mutex<HashMap<String, Arc<Connection>>>>);
 
 /// Why a request has no response that the client may see.
 #[derive(Debug)]

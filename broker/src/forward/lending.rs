@@ -14,10 +14,10 @@ use towpath_wire::client::{Client, ClientError};
 
 use super::listeners::has_anonymous_listener;
 use super::{Forwarding, Source};
+use crate::acl::{Acl, Acls, Operation, Pattern, Permission, Resource, ResourceType};
 use crate::config::BrokerConfig;
 use crate::metadata::{Image, TopicImage};
-use crate::security::Principal;
-use crate::security::acl::{Acl, Acls, Operation, Pattern, Permission, Resource, ResourceType};
+use crate::principal::Principal;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 

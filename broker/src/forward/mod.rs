@@ -12,7 +12,6 @@
 //! other client. One client ID's batches of one partition are sent in the order in which they arrived.
 //! Batches that arrive during a request are sent with the next request.
 
-pub mod alias;
 mod connect;
 mod coordinator;
 mod gaps;
@@ -55,33 +54,12 @@ use self::pool::{ConnectionPool, Usage};
 use self::producers::RecentProducers;
 pub use self::producers::Write;
 use crate::background::Background;
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, SourceConfig};
 use crate::group::ForwardedClients;
 use crate::handover::Passing;
 use crate::metadata::Image;
 use crate::partition::mirror::InFlight;
 use crate::storage::Stores;
-
-/// A cluster that topics are mirrored from, as the broker's file names it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SourceConfig {
-    /// The source's bootstrap servers: `HOST:PORT`, separated by commas. It may be omitted if `properties`
-    /// has them.
-    #[serde(default)]
-    pub bootstrap: String,
-    /// A `client.properties` file of a Java or librdkafka client, instead of `security`. Rotated credentials
-    /// take effect without a restart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub properties: Option<PathBuf>,
-    /// The broker's principal in this cluster's ACLs, as `User:NAME`. Set it if the SASL login does not
-    /// determine that name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub principal: Option<String>,
-    /// How the broker connects and authenticates to the source.
-    #[serde(default)]
-    pub security: Security,
-}
 
 /// How long a partition's leader is looked for. Its producers wait meanwhile, and try again by themselves.
 const LEADER_WITHIN: Duration = Duration::from_secs(5);

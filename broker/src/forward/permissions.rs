@@ -16,8 +16,8 @@ use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{ForwardingAccess, ForwardingCheck};
 
 use super::{Bypass, Forwarding, Source};
+use crate::acl::Resource;
 use crate::metadata::Image;
-use crate::security::acl::Resource;
 
 /// Later responses on the linking service's connection wait for this one.
 const CHECK_WITHIN: Duration = Duration::from_secs(5);

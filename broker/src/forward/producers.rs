@@ -12,8 +12,8 @@ use towpath_wire::client::Throttle;
 use towpath_wire::private::{ProducerRate, TopicProducer};
 use uuid::Uuid;
 
+use crate::client::{ClientContext, Library};
 use crate::metadata::PartitionId;
-use crate::server::{ClientContext, Library};
 
 const LISTED_FOR_MS: i64 = 600_000;
 /// Per topic. A new client replaces the one that has been silent longest.

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::coordinator::{Groups, Inner};
 use super::records::{OffsetRecord, Record};
 use super::state::Group;
-use crate::server::ClientContext;
+use crate::client::ClientContext;
 
 /// From this version on an OffsetCommit request can carry a member epoch (KIP-848).
 const MEMBER_EPOCH_SINCE: i16 = 9;

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::backing::{Backing, BrokerBacking, Write, partition_of};
 use super::classic::{ClassicGroup, Effects, Now, State, Timing};
-use super::consumer::Context;
+use super::consumer::{Context, Timing};
 use super::load::Loading;
 use super::metrics::{ConsumerCounts, GroupMetrics};
 use super::ownership::{LoadedPartitions, follow_owners};
@@ -23,8 +23,9 @@ use super::timers::Timers;
 use super::topics::TopicsCache;
 use super::transactional::GroupsByProducer;
 use super::trashed_offsets::kept_topic;
-use super::{GroupConfig, RouteView, expire, load, route};
+use super::{RouteView, expire, load, route};
 use crate::background::Background;
+use crate::config::GroupConfig;
 use crate::jobs::JobHealth;
 use crate::metadata::Metadata;
 use crate::partition::Partitions;
@@ -169,7 +170,7 @@ impl Inner {
 
     /// What the state machine of the consumer protocol needs for one call.
     pub fn context(&self, group_id: &str, now: Now) -> Context {
-        let timing = self.config.consumer_timing(&self.backing.group_configs(group_id));
+        let timing = Timing::new(&self.config, &self.backing.group_configs(group_id));
         Context { now, topics: self.backing.topics(), timing }
     }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::classic::{Effect, JoinInput, JoinResult, LeaveInput, SyncInput, SyncResult, Token};
 use super::coordinator::{Groups, Inner};
 use super::state::Group;
-use crate::server::ClientContext;
+use crate::client::ClientContext;
 
 /// A member id is the client id, truncated to this many bytes, and a UUID.
 const CLIENT_ID_BYTES_MAX: usize = 255;

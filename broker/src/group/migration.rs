@@ -7,10 +7,10 @@
 use kafka_protocol::ResponseError;
 
 use super::classic::{Effect, Effects};
-use super::config::{GroupConfig, MigrationPolicy};
 use super::consumer::{ConsumerGroup, Context, Rejection, Routing};
 use super::records::Record;
 use super::state::Group;
+use crate::config::{GroupConfig, MigrationPolicy};
 
 impl Group {
     /// Converts the group to the consumer protocol for a joining member with this instance id, unless it uses

@@ -13,7 +13,6 @@ mod admin;
 mod backing;
 pub mod classic;
 mod commits;
-pub mod config;
 pub mod consumer;
 mod coordinator;
 mod expire;
@@ -43,7 +42,6 @@ mod tests;
 pub use admin::DescribedMember;
 pub use backing::OFFSETS_TOPIC;
 pub use commits::{Commit, CommittedOffset, FetchedTopic};
-pub use config::GroupConfig;
 pub use coordinator::Groups;
 pub use forwarded::{ForwardedClients, Forwarder, Notice};
 

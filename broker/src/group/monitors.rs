@@ -2,7 +2,7 @@
 //! the first consumer.
 
 use super::state::Group;
-use crate::server::ClientContext;
+use crate::client::ClientContext;
 
 impl Group {
     pub fn set_serves_offsets(&mut self, serves: bool) {

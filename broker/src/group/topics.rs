@@ -6,8 +6,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::acl::Acls;
 use crate::metadata::{Metadata, TopicImage};
-use crate::security::acl::Acls;
 
 /// One topic whose partitions can be assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

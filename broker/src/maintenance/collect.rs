@@ -19,7 +19,7 @@ use super::JobError;
 use crate::jobs::Job;
 use crate::metadata::entry::{Entry, ObjectDeleted, ObjectTombstoned};
 use crate::metadata::{ObjectId, ProposeError};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 use crate::storage::SegmentStore;
 
 /// Objects tombstoned or deleted with one request: S3 deletes at most this many at once.
@@ -28,12 +28,12 @@ pub(super) const BULK_MAX: usize = 1_000;
 /// Deletes unreferenced objects from the object store. Its state is in memory, so a broker restart restarts
 /// every grace period.
 pub(crate) struct Collector {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     tombstoned_since: HashMap<ObjectId, Duration>,
 }
 
 impl Collector {
-    pub(super) fn new(shared: Arc<Shared>) -> Collector {
+    pub(super) fn new(shared: Arc<PartitionContext>) -> Collector {
         Collector { shared, tombstoned_since: HashMap::new() }
     }
 
@@ -81,7 +81,7 @@ impl Collector {
 
 /// Tombstones objects that were unreferenced in version `checked_at` of the image.
 pub(super) async fn tombstone(
-    shared: &Shared,
+    shared: &PartitionContext,
     mut objects: Vec<ObjectId>,
     checked_at: u64,
 ) -> Result<(), JobError> {
@@ -94,7 +94,7 @@ pub(super) async fn tombstone(
 }
 
 /// Proposes all entries together; if one of them is rejected, each by itself.
-async fn propose_each(shared: &Shared, entries: Vec<Entry>) -> Result<(), JobError> {
+async fn propose_each(shared: &PartitionContext, entries: Vec<Entry>) -> Result<(), JobError> {
     let results = match shared.metadata.propose_all(entries.clone()).await {
         Err(ProposeError::Rejected(_)) => {
             join_all(entries.into_iter().map(|entry| shared.metadata.propose(entry))).await

@@ -9,13 +9,13 @@ use tokio::time::timeout;
 
 use crate::metadata::entry::{DamageChanged, Entry, Gap};
 use crate::metadata::{Format, Image, ObjectId, PartitionId, Span};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 use crate::storage::{SegmentError, SegmentStore, page_chunks};
 
 const CHECKS_IN_FLIGHT: usize = 8;
 const CHUNK_BYTES_MAX: u64 = 4 << 20;
 
-pub(super) async fn watch(shared: Arc<Shared>) {
+pub(super) async fn watch(shared: Arc<PartitionContext>) {
     let known = &shared.segments.damage;
     while !shared.wal.has_failed() {
         check_all(&shared).await;
@@ -25,7 +25,7 @@ pub(super) async fn watch(shared: Arc<Shared>) {
     }
 }
 
-async fn check_all(shared: &Shared) {
+async fn check_all(shared: &PartitionContext) {
     let known = &shared.segments.damage;
     let gaps = &known.all() | &shared.metadata.image().damage.found;
     if gaps.is_empty() {

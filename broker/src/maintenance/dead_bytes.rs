@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 use super::{JobError, REQUESTS_IN_FLIGHT};
 use crate::metadata::entry::{Entry, ObjectsInspected};
 use crate::metadata::{Contents, Image, ObjectId, ObjectImage, Totals};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 use crate::storage::SegmentError;
 
 /// An object is rewritten early once it has one dead byte for this many live ones.
@@ -25,7 +25,7 @@ const RECORDING_FRACTION: u32 = 288;
 const OBJECTS_PER_ENTRY: usize = 10_000;
 
 /// The objects whose live ranges must move now, the oldest dead bytes first.
-pub(super) fn due_objects(shared: &Shared, image: &Image) -> Vec<ObjectId> {
+pub(super) fn due_objects(shared: &PartitionContext, image: &Image) -> Vec<ObjectId> {
     let now_ms = shared.env.now_ms();
     let age_max = shared.config.dead_bytes_age_max;
     let mut due = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn due_objects(shared: &Shared, image: &Image) -> Vec<ObjectId> {
     due.into_iter().map(|(_, id)| id).collect()
 }
 
-pub(super) fn update_metrics(shared: &Shared, image: &Image) {
+pub(super) fn update_metrics(shared: &PartitionContext, image: &Image) {
     let metrics = &shared.metrics.maintenance;
     let dead = image.dead_bytes();
     let age_ms = dead.since_ms.map_or(0, |since_ms| shared.env.now_ms() - since_ms);
@@ -53,12 +53,12 @@ pub(super) fn update_metrics(shared: &Shared, image: &Image) {
 
 /// The controller's part.
 pub(super) struct Inspector {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     records_at: Duration,
 }
 
 impl Inspector {
-    pub fn new(shared: Arc<Shared>) -> Inspector {
+    pub fn new(shared: Arc<PartitionContext>) -> Inspector {
         Inspector { shared, records_at: Duration::ZERO }
     }
 

@@ -29,7 +29,7 @@ pub(crate) use upload::{Run, Transfer};
 
 use crate::background::Background;
 use crate::jobs::Job;
-use crate::partition::{PartitionRegistry, Shared};
+use crate::partition::{PartitionContext, PartitionRegistry};
 use collect::Collector;
 use compact::Compactor;
 use index::Indexer;
@@ -43,14 +43,14 @@ use upload::Uploader;
 /// Creates each job with its dependencies. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Maintenance {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     registry: Arc<PartitionRegistry>,
     /// Keeps merging and compaction from rewriting the same partition.
     rewrite_locks: Arc<RewriteLocks>,
 }
 
 impl Maintenance {
-    pub fn new(shared: Arc<Shared>, registry: Arc<PartitionRegistry>) -> Maintenance {
+    pub fn new(shared: Arc<PartitionContext>, registry: Arc<PartitionRegistry>) -> Maintenance {
         Maintenance { shared, registry, rewrite_locks: Arc::default() }
     }
 

@@ -16,7 +16,7 @@ use towpath_wire::batch::{Batch, BatchError, split};
 
 use crate::metadata::entry::{Entry, ObjectTombstoned, OwnerChecked, PrefixesErased, SegmentsMerged};
 use crate::metadata::{Format, Image, ObjectId, PartitionId, ProposeError, Rejection, SegmentRange};
-use crate::partition::{DECOMPRESSED_BYTES_MAX, Shared};
+use crate::partition::{DECOMPRESSED_BYTES_MAX, PartitionContext};
 use crate::storage::{Cover, PageInfo, SegmentBuilder};
 
 /// An object under construction that will replace runs of ranges.
@@ -59,7 +59,7 @@ impl Replacement {
     ///
     /// Create it only when its content is available: an object that is not committed within `delete_grace`
     /// can't be committed any more.
-    pub fn new(shared: &Shared, generation: u8) -> Replacement {
+    pub fn new(shared: &PartitionContext, generation: u8) -> Replacement {
         // In this order: `born` must not be newer than the object's name.
         let image = shared.metadata.image();
         let segment = SegmentBuilder::new(ObjectId(shared.env.uuid()));
@@ -149,7 +149,7 @@ impl Written {
     }
 }
 
-impl Shared {
+impl PartitionContext {
     /// Puts the object, and retries until that succeeds.
     pub async fn write(&self, replacement: Replacement) -> Written {
         let Replacement { segment, image, generation, replaced, erased, .. } = replacement;

@@ -6,7 +6,7 @@ use futures::{StreamExt, stream};
 
 use crate::jobs::Job;
 use crate::metadata::ProposeError;
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 use crate::storage::SegmentError;
 
 /// The concurrent reads and writes of small objects in one job.
@@ -52,7 +52,7 @@ pub(super) async fn run_all(steps: Vec<impl Future<Output = Result<(), JobError>
     results.into_iter().collect()
 }
 
-impl Shared {
+impl PartitionContext {
     pub(super) fn finish_round(&self, job: Job, result: Result<(), JobError>) {
         self.report(job, result.is_ok());
         let Err(error) = result else { return };

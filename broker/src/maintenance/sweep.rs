@@ -16,7 +16,7 @@ use super::collect::{BULK_MAX, tombstone};
 use super::{JobError, REQUESTS_IN_FLIGHT};
 use crate::jobs::Job;
 use crate::metadata::{Image, ObjectId};
-use crate::partition::{Shared, segment_of_snapshot, snapshot_keys};
+use crate::partition::{PartitionContext, segment_of_snapshot, snapshot_keys};
 use crate::zones::staging;
 
 /// Snapshots and other small objects deleted per sweep; the next one finds the rest.
@@ -33,7 +33,7 @@ const RETRY_FACTOR: u32 = 10;
 const STOPPED_RETRY: Duration = Duration::from_secs(310);
 
 pub(crate) struct Sweeper {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     sweeps: u64,
     due_at: Duration,
     /// No segment that was written before this time is an orphan (UTC ms).
@@ -41,7 +41,7 @@ pub(crate) struct Sweeper {
 }
 
 impl Sweeper {
-    pub(super) fn new(shared: Arc<Shared>) -> Sweeper {
+    pub(super) fn new(shared: Arc<PartitionContext>) -> Sweeper {
         Sweeper { shared, sweeps: 0, due_at: Duration::ZERO, checked_before_ms: i64::MIN }
     }
 

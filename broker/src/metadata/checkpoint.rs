@@ -22,7 +22,7 @@ use super::index_page::{read_pages, write_pages};
 use super::segments::{read_ranges, write_ranges};
 use super::varint::{Reader, Unreadable, put_bytes};
 use super::{Format, ObjectId, Objects, PartitionSegments, Span};
-use crate::security::acl::Acl;
+use crate::acl::Acl;
 
 const ZSTD_LEVEL: i32 = 1;
 /// There are SCRAM credentials. Without them a broker would refuse their users, and drop them at its next

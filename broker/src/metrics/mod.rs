@@ -2,7 +2,7 @@
 //!
 //! Every name begins with `towpath_broker_`. Other modules register their own on the same registry.
 
-pub mod usage;
+mod usage;
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use prometheus::{
     Gauge, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
 };
 
-use self::usage::UsageMetrics;
+pub use self::usage::UsageMetrics;
 use towpath_wire::private::BackupDestination;
 
 use crate::config::Limits;

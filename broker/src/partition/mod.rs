@@ -22,6 +22,7 @@ mod marker;
 pub mod mirror;
 mod open;
 mod partitions;
+pub mod producer_alias;
 pub(crate) mod producers;
 pub(crate) mod read;
 mod registry;
@@ -55,10 +56,9 @@ use tokio::sync::{Notify, watch};
 pub use append::Validated;
 pub use error::{AppendError, PartitionName, ReadError, Refusal};
 pub use marker::{Marker, Outcome, ProducerEpoch};
-pub use partitions::Partitions;
+pub use partitions::{HighWatermarks, Partitions};
 pub use types::{
-    AbortedTransaction, Appended, Durable, Isolation, OffsetAndTime, Offsets, Origin, ProducerRow,
-    ReadLimits, ReadResult,
+    AbortedTransaction, Appended, Durable, Isolation, OffsetAndTime, Offsets, Origin, ProducerRow, ReadResult,
 };
 pub use wal_location::WalLocation;
 
@@ -67,7 +67,7 @@ pub(crate) use marker::CoordinatorOrder;
 pub(crate) use open::{merged_snapshot, stored_states};
 pub(crate) use registry::PartitionRegistry;
 pub(crate) use replay::ReplayItem;
-pub(crate) use shared::{PARALLEL_REQUESTS_MAX, Shared};
+pub(crate) use shared::{PARALLEL_REQUESTS_MAX, PartitionContext};
 pub(crate) use snapshot::{is_snapshot, segment_of_snapshot, snapshot_keys};
 pub(crate) use state::State;
 pub(crate) use validate::{DECOMPRESSED_BYTES_MAX, refuse};
@@ -81,7 +81,7 @@ use crate::storage::{FencedBy, Owner, WalError};
 /// One partition.
 pub struct Partition {
     pub(crate) name: PartitionName,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<PartitionContext>,
     pub(crate) state: Mutex<State>,
     /// See [`crate::metadata::Placement::tenure`].
     pub(crate) tenure: u64,
@@ -113,7 +113,7 @@ pub(crate) struct View {
 }
 
 impl View {
-    fn of(shared: &Shared, image: &Image, topic: Arc<TopicImage>, index: i32) -> View {
+    fn of(shared: &PartitionContext, image: &Image, topic: Arc<TopicImage>, index: i32) -> View {
         let leader_epoch = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
         let leader_epoch = leader_epoch.map_or(-1, |partition| partition.leader_epoch);
         let broker_configs = image.broker_configs.clone();
@@ -129,7 +129,7 @@ impl View {
 
 impl Partition {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<PartitionContext>,
         topic: Arc<TopicImage>,
         index: i32,
         state: State,

@@ -16,7 +16,7 @@ use super::log_state::LogState;
 use super::snapshot::{Snapshot, SnapshotBuilder, load_snapshot, read_snapshot};
 use super::wal_location::WalResources;
 use super::wal_loss::WalLoss;
-use super::{Partition, PartitionRegistry, Partitions, Shared, State, WalEntry, WalLocation};
+use super::{Partition, PartitionContext, PartitionRegistry, Partitions, State, WalEntry, WalLocation};
 use crate::background::Background;
 use crate::maintenance::{Maintenance, successor};
 use crate::metadata::entry::WalBound;
@@ -63,7 +63,7 @@ impl Partitions {
         }
         let mut logs = recover(&image, config.node_id, snapshot, wal_id, records, &mut loss)?;
         loss.finish(&mut logs, &image, resources.env.now_ms())?;
-        let shared = Shared::new(config, stores, metadata, own.epoch, wal, segments, metrics);
+        let shared = PartitionContext::new(config, stores, metadata, own.epoch, wal, segments, metrics);
         shared.snapshots.is_lost.store(is_rebuilt, Ordering::Relaxed);
         let shared = Arc::new(shared);
         let partitions = logs.into_iter().filter_map(|(id, state)| {
@@ -93,7 +93,7 @@ impl Partitions {
 }
 
 /// Makes the consequences of a loss durable, before a client or a coordinator can act on them.
-async fn settle(loss: &WalLoss, shared: &Shared, maintenance: &Maintenance) -> Result<(), Problem> {
+async fn settle(loss: &WalLoss, shared: &PartitionContext, maintenance: &Maintenance) -> Result<(), Problem> {
     let (metadata, node_id) = (&shared.metadata, shared.config.node_id);
     let entry = loss.entry(&metadata.image(), node_id, shared.epoch);
     metadata.propose_all(Vec::from_iter(entry)).await.map_err(|error| not_opened(&error))?;
@@ -269,7 +269,7 @@ fn replay(logs: &mut Logs, image: &Image, record: Replayed, loss: &mut WalLoss) 
 
 /// A replayed partition, ready to serve: all of it is durable.
 pub(super) fn opened(
-    shared: &Arc<Shared>,
+    shared: &Arc<PartitionContext>,
     topic: Arc<crate::metadata::TopicImage>,
     index: i32,
     mut state: State,

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::wal_location::WalResources;
-use super::{Partition, PartitionRegistry, Refusal, Shared};
+use super::{Partition, PartitionContext, PartitionRegistry, Refusal};
 use crate::background::Background;
 use crate::maintenance::Maintenance;
 use crate::metadata::Image;
@@ -29,13 +29,16 @@ const CLOSE_WAIT: Duration = Duration::from_secs(1);
 /// All partitions of this broker, with their background tasks. Cheap to clone.
 #[derive(Clone)]
 pub struct Partitions {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<PartitionContext>,
     pub(crate) registry: Arc<PartitionRegistry>,
     pub(crate) maintenance: Maintenance,
     pub(super) stopping: CancellationToken,
     pub(super) tasks: Background,
     pub(super) wal_resources: WalResources,
 }
+
+/// By topic ID, the high watermark of each partition.
+pub type HighWatermarks = Vec<(Uuid, Vec<(i32, i64)>)>;
 
 impl Partitions {
     /// The partition, if it exists and this broker owns it.
@@ -47,6 +50,19 @@ impl Partitions {
     pub fn owned(&self, image: &Image, topic: &str) -> Vec<Arc<Partition>> {
         let Some(topic) = image.topic(topic) else { return Vec::new() };
         topic.owned_by(self.shared.config.node_id).filter_map(|index| self.get(topic.id, index)).collect()
+    }
+
+    /// Of the partitions that this broker leads.
+    pub fn high_watermarks(&self, topic_ids: &[Uuid]) -> HighWatermarks {
+        let image = self.shared.metadata.image();
+        let topics = topic_ids.iter().filter_map(|id| image.visible_topic(*id));
+        let of_topics = topics.map(|topic| {
+            let owned = self.owned(&image, &topic.name);
+            let ends =
+                owned.iter().map(|partition| (partition.name().index, partition.offsets().high_watermark));
+            (topic.id, ends.collect())
+        });
+        of_topics.collect()
     }
 
     /// The throttle time of produce responses, so that the store keeps up: zero below half of

@@ -5,11 +5,12 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use towpath_wire::batch::{Batch, views};
 
-use super::{AbortedTransaction, Isolation, Partition, ReadError, ReadLimits, ReadResult, State};
+use super::{AbortedTransaction, Isolation, Partition, ReadError, ReadResult, State};
 use crate::metadata::SegmentRange;
 use crate::partition::transactions::TransactionIndex;
 use crate::storage::{
-    FilePages, RANGES_AHEAD_MAX, RangeRead, RangeResults, SegmentError, SegmentRead, is_small, size_bytes,
+    FilePages, RANGES_AHEAD_MAX, RangeRead, RangeResults, ReadLimits, SegmentError, SegmentRead, is_small,
+    size_bytes,
 };
 
 /// How often a read restarts because its segment was merged or expired meanwhile.

@@ -10,13 +10,13 @@ use uuid::Uuid;
 
 use super::log_state::LogState;
 use super::open::opened;
-use super::{Partition, Shared, State};
+use super::{Partition, PartitionContext, State};
 use crate::metadata::{Image, TopicImage};
 
 /// Opens and drops partitions as topics are created, extended and deleted, and as partitions change their
 /// owner.
 pub(crate) struct PartitionRegistry {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     open: RwLock<Open>,
 }
 
@@ -34,7 +34,10 @@ struct Open {
 }
 
 impl PartitionRegistry {
-    pub fn new(shared: Arc<Shared>, partitions: HashMap<(Uuid, i32), Arc<Partition>>) -> PartitionRegistry {
+    pub fn new(
+        shared: Arc<PartitionContext>,
+        partitions: HashMap<(Uuid, i32), Arc<Partition>>,
+    ) -> PartitionRegistry {
         shared.metrics.partitions.set(partitions.len() as i64);
         let open = Open {
             partitions,

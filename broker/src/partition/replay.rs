@@ -6,8 +6,9 @@ use bytes::Bytes;
 use futures::future::join_all;
 use towpath_wire::batch::{Batch, split};
 
-use super::{Isolation, Partition, ReadError, ReadLimits, Shared};
+use super::{Isolation, Partition, PartitionContext, ReadError};
 use crate::metadata::PartitionId;
+use crate::storage::ReadLimits;
 
 const READ_BYTES: usize = 1024 * 1024;
 
@@ -22,7 +23,7 @@ pub(crate) enum ReplayItem {
     Gap(i64),
 }
 
-impl Shared {
+impl PartitionContext {
     /// Reads the beginning of each segment of a partition into the cache. Every upload adds a small segment
     /// to a coordinator's partition, and a replay reads them one round trip at a time.
     pub async fn preload(&self, (topic_id, index): PartitionId) {

@@ -22,7 +22,7 @@ const APPENDED_LATELY: Duration = Duration::from_secs(1);
 pub(crate) const PARALLEL_REQUESTS_MAX: usize = 4;
 
 /// Shared by all partitions of one broker.
-pub(crate) struct Shared {
+pub(crate) struct PartitionContext {
     pub config: StorageConfig,
     pub env: Env,
     pub metadata: Metadata,
@@ -63,7 +63,7 @@ struct TailCache {
     bytes: usize,
 }
 
-impl Shared {
+impl PartitionContext {
     pub fn new(
         config: StorageConfig,
         stores: Arc<Stores>,
@@ -72,9 +72,9 @@ impl Shared {
         wal: Wal,
         segments: SegmentStore,
         metrics: StorageMetrics,
-    ) -> Shared {
+    ) -> PartitionContext {
         let upload_pace = AtomicUsize::new(config.unuploaded_bytes_max / 2);
-        Shared {
+        PartitionContext {
             is_clustered: metadata.image().cluster.is_some(),
             uploading: tokio::sync::Mutex::new(()),
             wal_store: metadata.image().wal_store(config.node_id).map(str::to_owned),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use towpath_wire::batch::Batch;
 
-use super::ReadLimits;
+use crate::storage::ReadLimits;
 
 /// The last batches of a partition, contiguous from [`Tail::start`] to the end of the log.
 pub(crate) struct Tail {

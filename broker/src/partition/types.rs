@@ -73,15 +73,6 @@ impl Future for Durable {
     }
 }
 
-/// How much a read returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReadLimits {
-    /// Most bytes of batches.
-    pub bytes_max: usize,
-    /// The first batch is returned even if it is larger.
-    pub at_least_one: bool,
-}
-
 /// Which records a reader sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Isolation {

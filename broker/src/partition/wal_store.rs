@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use towpath_shared_log::advice;
 use towpath_wire::private::WalStatus;
 
-use super::{Partitions, Shared};
+use super::{PartitionContext, Partitions};
 use crate::jobs::Job;
 use crate::metadata::entry::{Entry, WalStoresSet};
 use crate::storage::{StoreFailure, WalError, collect_object_wal};
@@ -44,7 +44,7 @@ impl Partitions {
     }
 }
 
-impl Shared {
+impl PartitionContext {
     /// `None` with the disk WAL. The caller adds the cost.
     pub fn wal_status(&self) -> Option<WalStatus> {
         let status = self.wal.status(self.config.prices(self.wal_store.as_deref()))?;
@@ -142,7 +142,7 @@ impl Shared {
 }
 
 /// A copy from between the first claim of this start and the binding of the WAL still shows a clean stop.
-async fn renew_claim(shared: Arc<Shared>, url: String) {
+async fn renew_claim(shared: Arc<PartitionContext>, url: String) {
     while shared.stores.renew_claim(&url).await.is_err() {
         shared.env.sleep(CHECK_INTERVAL).await;
     }
@@ -150,7 +150,7 @@ async fn renew_claim(shared: Arc<Shared>, url: String) {
 
 /// Without its WAL store, the broker's memory may be the only copy of acknowledged records, and no other
 /// broker could take over. So the broker uploads those records, and starts again with its WAL in the main store.
-async fn detach_when_lost(shared: Arc<Shared>, url: String) {
+async fn detach_when_lost(shared: Arc<PartitionContext>, url: String) {
     let Ok(store) = shared.stores.at(Some(&url)).await else { return };
     loop {
         let queued = shared.wal.next_sequence();
@@ -166,7 +166,7 @@ async fn detach_when_lost(shared: Arc<Shared>, url: String) {
 
 /// Returns the WAL store's last error; `None` as soon as any write succeeds, or the main store fails too. One
 /// lost or large request must not stop the broker, so independent requests decide.
-async fn confirm_loss(shared: &Shared, store: &Arc<dyn ObjectStore>) -> Option<String> {
+async fn confirm_loss(shared: &PartitionContext, store: &Arc<dyn ObjectStore>) -> Option<String> {
     let (env, probe) = (&shared.env, Path::from(format!("probe/writable-{}", shared.config.node_id)));
     let durable_below = *shared.wal.durable().borrow();
     let (mut puts, mut reason) = (FuturesUnordered::new(), "no response".to_owned());
@@ -192,7 +192,7 @@ async fn confirm_loss(shared: &Shared, store: &Arc<dyn ObjectStore>) -> Option<S
 }
 
 /// `None` if the main store fails, or does not respond within a tick.
-async fn main_round_trip(shared: &Shared, probe: &Path) -> Option<Duration> {
+async fn main_round_trip(shared: &PartitionContext, probe: &Path) -> Option<Duration> {
     let began = shared.env.elapsed();
     let read = timeout(TICK, shared.stores.main.head(probe)).await;
     matches!(read, Ok(Ok(_) | Err(object_store::Error::NotFound { .. })))
@@ -201,7 +201,7 @@ async fn main_round_trip(shared: &Shared, probe: &Path) -> Option<Duration> {
 
 /// Finds out before a failure that this broker could not take over another one, or that its own store has
 /// been emptied.
-async fn check_periodically(shared: Arc<Shared>) {
+async fn check_periodically(shared: Arc<PartitionContext>) {
     let in_use = |image: &crate::metadata::Image| -> Vec<_> {
         let unsealed = image.wals.iter().filter(|(_, wal)| wal.sealed_by.is_none());
         unsealed

@@ -24,9 +24,9 @@ use self::precedence::{Limit, limit_of_address, limit_of_client};
 use self::rate::{Rate, SAMPLE_MS, SAMPLES};
 pub use self::stopwatch::Stopwatch;
 use self::token_bucket::TokenBucket;
+use crate::client::ClientContext;
 use crate::metadata::Metadata;
 use crate::metadata::entry::Quota;
-use crate::server::ClientContext;
 
 /// A quota of requests' time or of connections throttles for no longer than one sample, as in Kafka.
 const BRIEF_MS: u64 = SAMPLE_MS;

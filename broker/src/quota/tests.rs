@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::metadata::entry::{EntityName, PerSecond, QuotaEntity, QuotasAltered};
-use crate::security::Principal;
+use crate::principal::Principal;
 
 struct World {
     env: Env,

@@ -19,9 +19,10 @@ use towpath_env::Env;
 use towpath_wire::client::Mechanism;
 use towpath_wire::scram::Hash;
 
+use super::Users;
 use super::oauth::{AccessTokens, TokenMessage};
 use super::scram::{Challenge, Greeting, Rejection};
-use super::{Principal, Users};
+use crate::principal::Principal;
 
 /// Bytes of random values in a nonce.
 const NONCE_BYTES: usize = 24;

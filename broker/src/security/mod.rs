@@ -1,14 +1,7 @@
-//! Authentication and authorization of clients.
-//!
-//! [`Authorizer`] decides by the ACLs in the metadata. Request handlers in [`crate::api`] call it through an
-//! [`Access`].
+//! Authentication of clients: TLS, and the SASL mechanisms. [`crate::authorizer`] decides what they may do.
 
-pub mod acl;
-mod audit_log;
-mod authorizer;
 mod login;
 pub mod oauth;
-mod principal;
 mod principal_mapping;
 mod scram;
 #[cfg(test)]
@@ -16,10 +9,7 @@ mod subject_tests;
 mod tls;
 mod users;
 
-pub use audit_log::note_change;
-pub use authorizer::{Access, Authorizer, AuthorizerKind};
 pub use login::{Login, Refused, Step};
-pub use principal::Principal;
 pub use principal_mapping::PrincipalMapping;
 pub use tls::ServerTls;
 pub use users::Users;

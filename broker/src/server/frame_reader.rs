@@ -13,7 +13,7 @@ use super::inlet::Inlet;
 
 /// Small requests and a frame's head come in one read; a large body goes past this buffer.
 const READ_BUFFER_BYTES: usize = 4 * 1024;
-/// The usual [`ReadLimits::charge_step_bytes`].
+/// The usual [`FrameLimits::charge_step_bytes`].
 pub const CHARGE_STEP_BYTES: usize = 256 * 1024;
 /// Memory reserved on the announced size alone; the rest once that much has arrived, perhaps with a copy. A
 /// producer's default request fits, of up to 1 MiB and its header.
@@ -80,7 +80,7 @@ fn cause(announced: i32) -> &'static str {
 
 /// What a reader must keep to.
 #[derive(Clone)]
-pub struct ReadLimits {
+pub struct FrameLimits {
     /// Largest frame.
     pub bytes_max: usize,
     /// Longest silence between requests.
@@ -97,7 +97,7 @@ pub struct ReadLimits {
 /// The reading side of a connection.
 pub struct FrameReader<R> {
     io: BufReader<R>,
-    limits: ReadLimits,
+    limits: FrameLimits,
     prefix: BytesMut,
     frame: Option<Partial>,
 }
@@ -110,13 +110,13 @@ struct Partial {
 
 impl<R: Inlet> FrameReader<R> {
     /// A reader at the beginning of a connection.
-    pub fn new(io: R, limits: ReadLimits) -> FrameReader<R> {
+    pub fn new(io: R, limits: FrameLimits) -> FrameReader<R> {
         let io = BufReader::with_capacity(READ_BUFFER_BYTES, io);
         FrameReader { io, limits, prefix: BytesMut::with_capacity(PREFIX_BYTES), frame: None }
     }
 
     /// Sets the limits from the next frame on.
-    pub fn set_limits(&mut self, limits: ReadLimits) {
+    pub fn set_limits(&mut self, limits: FrameLimits) {
         self.limits = limits;
     }
 
@@ -200,8 +200,8 @@ mod tests {
 
     use super::*;
 
-    fn limits() -> ReadLimits {
-        ReadLimits {
+    fn limits() -> FrameLimits {
+        FrameLimits {
             bytes_max: 1024,
             idle_timeout: Duration::from_secs(600),
             frame_timeout: Duration::from_secs(30),

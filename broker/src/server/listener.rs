@@ -21,17 +21,18 @@ use towpath_wire::client::Protocol;
 
 use super::budget::{ByteBudget, Shares};
 use super::connection::{CloseReason, Connection, ConnectionContext};
-use super::frame_reader::{CHARGE_STEP_BYTES, ReadLimits};
+use super::frame_reader::{CHARGE_STEP_BYTES, FrameLimits};
 use super::inlet::{GatheringSocket, Inlet, TlsInlet};
 use super::outlet::{Outlet, prepare};
 use super::places::{Place, Places};
 use super::unauthenticated::{Guest, UnauthenticatedConnections};
 use super::window::ProduceWindow;
-use super::{ClientContext, Endpoint, Handler, Refusals};
+use super::{Handler, Refusals};
+use crate::client::{ClientContext, Endpoint};
 use crate::config::Limits;
 use crate::metrics::ServerMetrics;
+use crate::principal::Principal;
 use crate::quota::Quotas;
-use crate::security::Principal;
 
 /// Pause after a failed accept (out of file descriptors): the next one would fail at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -91,8 +92,8 @@ type Settled = (OwnedSemaphorePermit, Option<Place<Principal>>);
 pub struct Listener<F> {
     context: ListenerContext,
     handler: F,
-    read: ReadLimits,
-    read_before_login: ReadLimits,
+    read: FrameLimits,
+    read_before_login: FrameLimits,
     /// Other brokers have the budget of `read` to themselves, and clients have these.
     shares: Arc<Shares<Principal>>,
     peer_room: Arc<Semaphore>,
@@ -111,14 +112,14 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
     pub fn new(context: ListenerContext, connections: TaskTracker, handler: F) -> Listener<F> {
         let limits = &context.limits;
         let budget = |bytes_max| ByteBudget::new(bytes_max, context.metrics.request_bytes_inflight.clone());
-        let read = ReadLimits {
+        let read = FrameLimits {
             bytes_max: limits.request_bytes_max,
             idle_timeout: limits.idle_timeout(),
             frame_timeout: limits.frame_timeout(),
             budget: budget(limits.inflight_request_bytes_max),
             charge_step_bytes: CHARGE_STEP_BYTES,
         };
-        let read_before_login = ReadLimits {
+        let read_before_login = FrameLimits {
             bytes_max: LOGIN_BYTES_MAX.min(limits.request_bytes_max),
             budget: budget(LOGIN_BYTES_INFLIGHT_MAX),
             charge_step_bytes: LOGIN_CHARGE_STEP_BYTES,

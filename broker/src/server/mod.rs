@@ -4,16 +4,11 @@
 //! supplies.
 
 mod budget;
-mod client;
 mod connection;
-mod endpoint;
 mod failed_logins;
 mod frame_reader;
-mod in_flight;
 mod inlet;
-mod library;
 mod listener;
-mod mute;
 mod outdated;
 mod outlet;
 mod places;
@@ -23,12 +18,8 @@ mod unauthenticated;
 mod window;
 
 pub use self::budget::{Charge, Shares};
-pub use self::client::ClientContext;
 pub use self::connection::{Answer, CloseReason, Handler, Request, Started};
-pub use self::endpoint::Endpoint;
 pub use self::failed_logins::FailedLogins;
-pub use self::in_flight::{Produced, ProducesInFlight};
-pub use self::library::Library;
 pub use self::listener::{Listener, ListenerContext, connections_max};
 pub use self::outdated::topic_of_outdated_read;
 pub use self::refusals::Refusals;

@@ -10,8 +10,8 @@ use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
 use towpath_wire::private::LinkGroupState;
 
-use super::ClientContext;
-use crate::security::Principal;
+use crate::client::ClientContext;
+use crate::principal::Principal;
 
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 const CLIENTS_MAX: usize = 1_000;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use towpath_env::rate_limit::{RateLimit, RateLimits};
 
+use super::CloseReason;
 use super::outdated::OutdatedConsumers;
-use super::{ClientContext, CloseReason};
+use crate::client::ClientContext;
 
 /// A client's repeated fault is logged once in this time.
 const INTERVAL: Duration = Duration::from_secs(60);

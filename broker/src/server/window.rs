@@ -1,5 +1,8 @@
 //! How many produce requests of one connection may wait for durability at the same time.
 
+use crate::config::BrokerConfig;
+use crate::storage::WalKind;
+
 /// Beyond the regular limit, requests are accepted while those in flight total less than this.
 const SMALL_BYTES_MAX: usize = 8 << 20;
 /// The limit for such requests: each also takes memory that its size does not show.
@@ -13,6 +16,17 @@ pub struct ProduceWindow {
 }
 
 impl ProduceWindow {
+    /// The effective `inflight_produces_max`. The object WAL acknowledges in batches, by default four times
+    /// per second. At that pace 64 requests of 16 KiB would cap a connection at 4 MB/s, so more small
+    /// requests may wait.
+    pub fn configured(config: &BrokerConfig) -> ProduceWindow {
+        let window = ProduceWindow::of(config.limits.inflight_produces());
+        match (config.limits.inflight_produces_max, config.wal) {
+            (None, WalKind::Object) => window.with_small_requests(),
+            _ => window,
+        }
+    }
+
     /// A window of this many requests, whatever their size.
     pub fn of(requests_max: usize) -> ProduceWindow {
         ProduceWindow { requests_max, small_requests_max: 0 }
@@ -31,7 +45,6 @@ impl ProduceWindow {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::BrokerConfig;
 
     #[test]
     fn only_the_default_of_the_object_wal_accepts_further_small_requests() {
@@ -42,7 +55,7 @@ mod tests {
             ("wal: object", 100, 1_024),
             ("wal: object\nlimits: { inflight_produces_max: 2 }", 100, 2),
         ] {
-            let window = serde_saphyr::from_str::<BrokerConfig>(yaml).unwrap().produce_window();
+            let window = ProduceWindow::configured(&serde_saphyr::from_str(yaml).unwrap());
             let accepted = (0..).find(|requests| !window.has_room(*requests, requests * request_bytes));
             assert_eq!(accepted, Some(expected), "{yaml}, {request_bytes} bytes");
         }

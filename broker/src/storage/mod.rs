@@ -17,7 +17,7 @@ pub use config::StorageConfig;
 pub use cost::StorePrices;
 pub use counting::ObjectMetrics;
 pub use metrics::{CompactionMetrics, StorageMetrics, WalMetrics};
-pub use segment::{FilePages, PageInfo, Pages, SegmentError, SegmentRead, SegmentStore};
+pub use segment::{FilePages, PageInfo, Pages, ReadLimits, SegmentError, SegmentRead, SegmentStore};
 pub(crate) use stores::attributes_of;
 pub use stores::{OpenWalStore, Stores, open_by_url};
 pub(crate) use wal::PutBudget;

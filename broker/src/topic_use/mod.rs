@@ -25,9 +25,9 @@ use towpath_wire::private::{FamilyClaim, FamilyOwner, TimedUse, TopicUse, TopicU
 
 pub use self::owners::agreed_owners;
 use self::table::{Rank, Table};
+use crate::client::ClientContext;
 use crate::jobs::Job;
 use crate::metadata::{Image, Metadata, validate_topic_name};
-use crate::server::ClientContext;
 
 const SAVES_APART: Duration = Duration::from_secs(2);
 const LAST_SAVE_MAX: Duration = Duration::from_secs(2);

@@ -17,7 +17,6 @@
 //! Locks are taken in the order: transactional ID, the uploader's cut, group, partition.
 
 mod completion;
-mod config;
 mod connections;
 mod coordinator;
 mod forecast;
@@ -36,7 +35,6 @@ mod timeouts;
 mod verification;
 
 pub use completion::AdminMarker;
-pub use config::TransactionConfig;
 pub use coordinator::{STATE_TOPIC, Transactions};
 pub use forwarded::{Counterpart, Forward};
 pub use linked::{Links, MIXED_TRANSACTION};

@@ -14,11 +14,11 @@ use uuid::Uuid;
 
 use super::Zones;
 use super::inbox::Delivery;
+use crate::client::Library;
 use crate::cluster::PeerRequest;
 use crate::partition::Isolation;
+use crate::principal::Principal;
 use crate::request::fetch::RequestedPartition;
-use crate::security::Principal;
-use crate::server::Library;
 
 /// How long an owner holds a request that waits for something.
 pub(super) const LONG_POLL: Duration = Duration::from_secs(2);

@@ -43,7 +43,7 @@ pub struct Zones {
     node_id: i32,
     /// The most bytes of produce requests that may wait for one owner.
     lane_bytes_max: usize,
-    storage: Arc<partition::Shared>,
+    storage: Arc<partition::PartitionContext>,
     cluster: Option<Arc<Cluster>>,
     env: Env,
 }
@@ -51,7 +51,7 @@ pub struct Zones {
 impl Zones {
     pub(crate) fn new(
         config: &BrokerConfig,
-        storage: Arc<partition::Shared>,
+        storage: Arc<partition::PartitionContext>,
         cluster: Option<Arc<Cluster>>,
         env: Env,
         registry: &Registry,

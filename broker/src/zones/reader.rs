@@ -13,8 +13,8 @@ use crate::metadata::SegmentRange;
 use crate::partition::directions::{Directions, Source};
 use crate::partition::read::aborted_among;
 use crate::partition::transactions::TransactionIndex;
-use crate::partition::{ReadLimits, ReadResult, Shared, WalEntry};
-use crate::storage::{SegmentError, SlotId};
+use crate::partition::{PartitionContext, ReadResult, WalEntry};
+use crate::storage::{ReadLimits, SegmentError, SlotId};
 
 const CACHED_SLOTS_MAX: usize = 4_096;
 /// Slots that one read requests at a time.
@@ -52,7 +52,7 @@ pub(crate) struct Followed {
 impl Reader {
     pub async fn follow(
         &self,
-        storage: &Shared,
+        storage: &PartitionContext,
         partition: (Uuid, i32),
         from: i64,
         directions: Directions,
@@ -107,7 +107,7 @@ impl Reader {
         Ok(Followed { read, is_limited })
     }
 
-    async fn slot(&self, storage: &Shared, id: SlotId) -> Result<Arc<SlotBatches>, SegmentError> {
+    async fn slot(&self, storage: &PartitionContext, id: SlotId) -> Result<Arc<SlotBatches>, SegmentError> {
         let bytes_max = storage.config.tail_cache_bytes_max;
         let cell = self.0.lock().charge(id, 0, bytes_max);
         let load = || async {

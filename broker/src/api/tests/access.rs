@@ -19,8 +19,10 @@ use uuid::Uuid;
 use super::*;
 use crate::api::Dispatch;
 use crate::broker::tests::{request_frame, warnings};
-use crate::security::{AuthorizerKind, Principal};
-use crate::server::{Answer, ClientContext, Handler, Request, Started};
+use crate::client::ClientContext;
+use crate::config::AuthorizerKind;
+use crate::principal::Principal;
+use crate::server::{Answer, Handler, Request, Started};
 use crate::{BrokerConfig, backup};
 
 /// The topic and the group that exist, and what stands in for them: names of the same length.

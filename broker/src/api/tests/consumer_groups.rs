@@ -6,7 +6,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::*;
 
 use super::*;
-use crate::api::describe_configs::resource::GROUP;
+use crate::api::admin::describe_configs::resource::GROUP;
 
 fn text(text: &'static str) -> StrBytes {
     StrBytes::from_static_str(text)

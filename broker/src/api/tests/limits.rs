@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 use super::access::{User, with_acls};
 use super::*;
 use crate::api::cost::Share;
-use crate::security::Principal;
+use crate::principal::Principal;
 use crate::trash;
 
 const POLICY_VIOLATION: i16 = 44;

@@ -8,10 +8,11 @@ use towpath_wire::frame::parse_request_head;
 
 use super::distant::Bucket;
 use super::*;
+use crate::client::ClientContext;
 use crate::metadata::entry::TopicCreated;
 use crate::partition::Origin;
 use crate::partition::tests::{TOPIC, batch};
-use crate::server::{Answer, ClientContext, Handler, Request, Started};
+use crate::server::{Answer, Handler, Request, Started};
 use crate::storage::SegmentStore;
 
 const ROUND_TRIP: Duration = Duration::from_millis(25);
@@ -31,7 +32,7 @@ const SHORT: History = History { partitions: 8, uploads: 40, batches: 1 };
 
 /// Has the Java client's limits, but never rotates its partitions.
 struct Consumer {
-    broker: Arc<Shared>,
+    broker: Arc<BrokerState>,
     store: Arc<FaultyStore>,
     /// The next offset of each assigned partition.
     offsets: Vec<i64>,

@@ -30,7 +30,7 @@ pub(crate) struct Bucket {
 
 /// A broker without listeners.
 pub(crate) struct Distant {
-    pub shared: Shared,
+    pub shared: BrokerState,
     pub store: Arc<FaultyStore>,
     pub registry: Registry,
 }

@@ -9,8 +9,9 @@ use towpath_wire::frame::parse_request_head;
 
 use super::distant::Bucket;
 use super::*;
+use crate::client::ClientContext;
 use crate::partition::tests::{TOPIC, batch};
-use crate::server::{ClientContext, Handler, Request, Started};
+use crate::server::{Handler, Request, Started};
 
 const RECORD_BYTES: usize = 1_000;
 const BUDGET: &str = "storage: { wal_dollars_per_month_max: 60 }";

@@ -43,7 +43,7 @@ pub use state::{Event, State};
 use towpath_wire::consumer::PROTOCOL_TYPE;
 
 use self::withdraw::Withdrawal;
-use super::config::GroupConfig;
+use crate::config::GroupConfig;
 
 /// The timeouts and limits that the state machine needs.
 #[derive(Clone, Copy, Debug)]

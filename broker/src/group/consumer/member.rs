@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::group::classic::{JoinInput, Now, Token};
 use crate::group::records::{CurrentAssignment, MemberMetadata, MemberState, PartitionSet};
-use crate::security::Principal;
+use crate::principal::Principal;
 
 /// The member epoch with which a member joins.
 pub(super) const JOIN_EPOCH: i32 = 0;

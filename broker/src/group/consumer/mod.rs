@@ -34,6 +34,8 @@ use uuid::Uuid;
 use self::stored::Key;
 use super::classic::{Effect, Effects, JoinResult, LeaveInput, Now};
 use super::topics::Topics;
+use crate::config::GroupConfig;
+use crate::metadata::config::Configs;
 
 /// The inputs of a call that do not come from the request.
 pub struct Context {
@@ -55,6 +57,22 @@ pub struct Timing {
     pub park_max_ms: u64,
     /// How long a member's first heartbeat after the switch may be overdue.
     pub switch_grace_ms: u64,
+}
+
+impl Timing {
+    /// `configs` are the group's own.
+    pub fn new(config: &GroupConfig, configs: &Configs) -> Timing {
+        let [session_timeout_ms, heartbeat_interval_ms] = config.consumer_timeouts_ms(configs);
+        Timing {
+            session_timeout_ms,
+            heartbeat_interval_ms,
+            linked_heartbeat_interval_ms: u64::from(config.linked_heartbeat_interval_ms),
+            members_max: config.consumer_members_max,
+            subscription_bytes_max: config.consumer_subscription_bytes_max,
+            park_max_ms: config.park_max_ms,
+            switch_grace_ms: config.switch_grace_ms,
+        }
+    }
 }
 
 /// The state of a group, as Kafka's tools print it.

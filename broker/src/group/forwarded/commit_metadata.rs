@@ -16,7 +16,7 @@ use super::Forwarder;
 use super::offsets::{STALLED_FOR_MS, WRITE_BACK_TIMEOUT};
 use super::roster::Roster;
 use crate::cluster::PeerRequest;
-use crate::metrics::usage::{HighWatermarks, high_watermarks};
+use crate::partition::HighWatermarks;
 
 type Partitions = BTreeSet<TopicPartition>;
 /// A partition is absent if its leader has not responded.
@@ -90,7 +90,7 @@ impl Forwarder<'_> {
         let image = self.broker.metadata.image();
         let topic_id = |id: &TopicPartition| Some(image.topic(&id.topic)?.id);
         let topic_ids = Vec::from_iter(BTreeSet::from_iter(partitions.iter().filter_map(topic_id)));
-        let mut listed = high_watermarks(self.broker, &topic_ids);
+        let mut listed = self.broker.partitions.high_watermarks(&topic_ids);
         // During a transfer, both owners may list a partition.
         let end_in = |listed: &HighWatermarks, id: &TopicPartition| {
             let of_topic = listed.iter().filter(|(listed_id, _)| Some(*listed_id) == topic_id(id));

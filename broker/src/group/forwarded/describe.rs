@@ -10,9 +10,9 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use towpath_wire::client::To;
 
 use super::Forwarder;
+use crate::client::ClientContext;
 use crate::group::state::Group;
-use crate::server::ClientContext;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 impl Group {
     pub(in crate::group) fn forwards_consumer_protocol(&self) -> bool {
@@ -22,7 +22,11 @@ impl Group {
 
 impl<'a> Forwarder<'a> {
     /// `None` unless members are forwarded. The link always sees this broker's own coordinator.
-    pub fn for_tool(broker: &'a Shared, ctx: &'a ClientContext, group_id: &str) -> Option<Forwarder<'a>> {
+    pub fn for_tool(
+        broker: &'a BrokerState,
+        ctx: &'a ClientContext,
+        group_id: &str,
+    ) -> Option<Forwarder<'a>> {
         Forwarder::of(broker, ctx, group_id)
             .filter(|forwarder| !ctx.is_link() && forwarder.group.lock().has_forwarded_members())
     }

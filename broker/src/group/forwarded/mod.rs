@@ -31,10 +31,10 @@ use self::problems::Obstacle;
 pub(super) use self::roster::Roster;
 use super::classic::{Effects, Now};
 use super::state::Group;
+use crate::acl::Resource;
+use crate::client::ClientContext;
 use crate::forward::group::{SourceFailure, SourceGroup};
-use crate::security::acl::Resource;
-use crate::server::ClientContext;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// Some clients retry a coordinator's error without a backoff, and each retry may open a connection to the
 /// source.
@@ -42,7 +42,7 @@ const FAILURE_DELAY: Duration = Duration::from_millis(200);
 
 /// Handles one client's request for a group that has forwarding switched on, whatever its route is.
 pub struct Forwarder<'a> {
-    broker: &'a Shared,
+    broker: &'a BrokerState,
     ctx: &'a ClientContext,
     group: Arc<Mutex<Group>>,
     settings: GroupForwarding,
@@ -111,7 +111,7 @@ impl Group {
 
 impl<'a> Forwarder<'a> {
     /// `None` unless this broker coordinates the group, and a link has switched forwarding on.
-    pub fn of(broker: &'a Shared, ctx: &'a ClientContext, group_id: &str) -> Option<Forwarder<'a>> {
+    pub fn of(broker: &'a BrokerState, ctx: &'a ClientContext, group_id: &str) -> Option<Forwarder<'a>> {
         let group = broker.groups.inner.lookup(group_id).ok()??;
         let settings = group.lock().forwarding()?.clone();
         let source = SourceGroup {
@@ -134,7 +134,11 @@ impl<'a> Forwarder<'a> {
     }
 
     /// As [`Forwarder::of`], for the linking service, which must still be able to move the group.
-    pub fn for_link(broker: &'a Shared, ctx: &'a ClientContext, group_id: &str) -> Option<Forwarder<'a>> {
+    pub fn for_link(
+        broker: &'a BrokerState,
+        ctx: &'a ClientContext,
+        group_id: &str,
+    ) -> Option<Forwarder<'a>> {
         let mut forwarder = Forwarder::of(broker, ctx, group_id)?;
         forwarder.source.bypass = None;
         Some(forwarder)

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use super::Forwarder;
 use super::roster::TRANSACTIONAL_FOR_MS;
+use crate::client::ClientContext;
 use crate::cluster::PeerRequest;
-use crate::server::ClientContext;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 const ANNOUNCED_FOR: Duration = Duration::from_secs(30);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ impl ForwardedClients {
 
 impl Notice {
     /// Applies the notice to this broker.
-    pub fn apply(&self, broker: &Shared) {
+    pub fn apply(&self, broker: &BrokerState) {
         match self {
             Notice::Member { client_id, principal } => {
                 let (mut clients, now) = (broker.forwarding.members.0.lock(), broker.env.elapsed());
@@ -67,7 +67,7 @@ impl Notice {
     }
 
     /// Applies the notice to every broker that responds.
-    pub async fn broadcast(self, broker: &Shared) {
+    pub async fn broadcast(self, broker: &BrokerState) {
         self.apply(broker);
         let Some(cluster) = broker.cluster.clone() else { return };
         let (done, delivered) = oneshot::channel();

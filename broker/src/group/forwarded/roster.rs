@@ -13,9 +13,9 @@ use towpath_wire::private::{DroppedMetadata, ForwardingState, LinkGroupMember};
 use super::InFlight;
 use super::adoption::Freeze;
 use super::problems::Problems;
+use crate::client::ClientContext;
 use crate::group::classic::{JoinInput, Now, Protocol};
 use crate::group::state::Group;
-use crate::server::ClientContext;
 
 /// Kafka's default session timeout, for members whose own is unknown.
 pub(super) const DEFAULT_SESSION_MS: u64 = 45_000;

@@ -9,7 +9,8 @@ use towpath_wire::private::{
 
 use super::Forwarder;
 use super::roster::{DEFAULT_SESSION_MS, ForwardedMember, claims_nothing};
-use crate::forward::group::{SourceConnections, SourceFailure, SourceGroup};
+use crate::client::SourceConnections;
+use crate::forward::group::{SourceFailure, SourceGroup};
 use crate::group::classic::{Effects, JoinInput, LeaveInput, Now};
 use crate::group::consumer::HeartbeatInput;
 use crate::group::state::Group;

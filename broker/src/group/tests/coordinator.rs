@@ -11,9 +11,9 @@ use towpath_wire::consumer::NO_PARTITIONS;
 use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupRequest, LinkGroupResponse, Route, code};
 
 use super::memory_backing::MemoryBacking;
+use crate::client::ClientContext;
 use crate::group::classic::{JoinInput, JoinResult, LeaveInput, Protocol, SyncInput};
 use crate::group::*;
-use crate::server::ClientContext;
 
 struct Bench {
     env: Env,

@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 use super::rewrite_locks::RewriteLocks;
 use crate::jobs::Job;
-use crate::partition::{Partition, PartitionRegistry, Shared};
+use crate::partition::{Partition, PartitionContext, PartitionRegistry};
 use crate::storage::CompactionMetrics;
 use dirty::Candidate;
 use pass::{Done, Interrupted, Pass};
@@ -46,7 +46,7 @@ struct Uncleanable {
 
 /// Compacts partitions one after the other.
 pub(crate) struct Compactor {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     rewrite_locks: Arc<RewriteLocks>,
     uncleanable: HashMap<(Uuid, i32), Uncleanable>,
     /// The store or the metadata has failed in this round.
@@ -55,7 +55,7 @@ pub(crate) struct Compactor {
 
 impl Compactor {
     /// A compactor without any known damage.
-    pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>) -> Compactor {
+    pub(super) fn new(shared: Arc<PartitionContext>, rewrite_locks: Arc<RewriteLocks>) -> Compactor {
         Compactor { shared, rewrite_locks, uncleanable: HashMap::new(), has_failed: false }
     }
 

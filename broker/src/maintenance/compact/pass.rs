@@ -32,7 +32,7 @@ use crate::maintenance::expiry::retention_window_ms;
 use crate::maintenance::replace::{Replaced, Replacement};
 use crate::metadata::entry::{CompactionAdvanced, Entry};
 use crate::metadata::{ProposeError, SegmentRange, Span};
-use crate::partition::{Partition, Shared, View};
+use crate::partition::{Partition, PartitionContext, View};
 use crate::storage::{PageInfo, Pages, SegmentError, page_chunks};
 
 /// Why a pass ended before its end. What it had committed stays.
@@ -76,7 +76,7 @@ pub(super) struct Done {
 
 /// One pass.
 pub(super) struct Pass {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     partition: Arc<Partition>,
     pace: Pace,
     /// Of the whole partition, from its log start on.

@@ -16,12 +16,12 @@ use super::merge::Rules;
 use super::merge::survey::Scope;
 use super::rewrite_locks::RewriteLocks;
 use crate::metadata::Format;
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 use unseal::Unsealer;
 use upgrade::Upgrade;
 
 pub(crate) struct Indexer {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     rewrite_locks: Arc<RewriteLocks>,
     rules: Rules,
     upgrade: Upgrade,
@@ -30,7 +30,11 @@ pub(crate) struct Indexer {
 }
 
 impl Indexer {
-    pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>, rules: Rules) -> Indexer {
+    pub(super) fn new(
+        shared: Arc<PartitionContext>,
+        rewrite_locks: Arc<RewriteLocks>,
+        rules: Rules,
+    ) -> Indexer {
         Indexer {
             upgrade: Upgrade::default(),
             inspector: Inspector::new(shared.clone()),

@@ -9,7 +9,7 @@ use crate::maintenance::merge::survey::{Scope, survey};
 use crate::maintenance::{JobError, run_all};
 use crate::metadata::entry::{Entry, IndexSealed};
 use crate::metadata::{Image, IndexPage, ObjectId, ProposeError, SealedRange, SegmentRange, Span};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 
 /// The settled ranges that all partitions together may collect before they seal them. Each sealing costs a
 /// read and a write, so a cluster with few partitions seals more ranges at a time.
@@ -22,7 +22,11 @@ const UNSEALED_RANGES_MAX: usize = 4_000_000;
 const NEWEST_RANGES_KEPT: usize = 32;
 const PAGES_PER_ROUND: usize = 4_096;
 
-pub(super) async fn seal_settled(shared: &Shared, rules: &Rules, scope: &Scope) -> Result<(), JobError> {
+pub(super) async fn seal_settled(
+    shared: &PartitionContext,
+    rules: &Rules,
+    scope: &Scope,
+) -> Result<(), JobError> {
     let image = shared.metadata.image();
     let runs = plan(&image, rules, scope, shared.config.index_page_ranges_max);
     run_all(runs.iter().take(PAGES_PER_ROUND).map(|run| seal(shared, &image, run)).collect()).await
@@ -86,7 +90,7 @@ fn fitting(spans: &[Span], ranges_max: u32) -> usize {
     fitting.count().max(1)
 }
 
-async fn seal(shared: &Shared, image: &Image, run: &[Span<'_>]) -> Result<(), JobError> {
+async fn seal(shared: &PartitionContext, image: &Image, run: &[Span<'_>]) -> Result<(), JobError> {
     let mut ranges = Vec::new();
     for span in run {
         match span {

@@ -9,7 +9,7 @@ use crate::maintenance::dead_bytes::due_objects;
 use crate::maintenance::{JobError, REQUESTS_IN_FLIGHT, run_all};
 use crate::metadata::entry::{Entry, IndexUnsealed};
 use crate::metadata::{Image, IndexPage, ObjectId, PartitionId, ProposeError, SegmentRange, Span};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 
 /// Unsealing returns objects to the metadata until they are deleted. This bound keeps the deletion of a large
 /// topic from filling the metadata. By default it releases about 100 TB an hour.
@@ -19,13 +19,13 @@ const DUE_OBJECTS_MAX: usize = 256;
 const FOOTERS_PER_ROUND: usize = 4_096;
 
 pub(super) struct Unsealer {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     /// For the due objects whose footers were read: each partition, with an offset of its range.
     contents: HashMap<ObjectId, Vec<(PartitionId, i64)>>,
 }
 
 impl Unsealer {
-    pub fn new(shared: Arc<Shared>) -> Unsealer {
+    pub fn new(shared: Arc<PartitionContext>) -> Unsealer {
         Unsealer { shared, contents: HashMap::new() }
     }
 
@@ -152,7 +152,7 @@ impl Unsealer {
     }
 }
 
-impl Shared {
+impl PartitionContext {
     /// Unseals the selected ranges of a page. If the page has changed meanwhile, nothing happens, and the
     /// caller finds the new page in its next round.
     pub(in crate::maintenance) async fn unseal(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::maintenance::JobError;
 use crate::metadata::entry::{Entry, FormatRaised};
 use crate::metadata::{Format, Image, Incarnation};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 
 /// How long the format waits for an older broker that does not run. That broker may be restarting, but it may
 /// also have left for good, and the metadata never forgets a broker.
@@ -21,7 +21,7 @@ pub(super) struct Upgrade {
 }
 
 impl Upgrade {
-    pub async fn raise_format(&mut self, shared: &Shared) -> Result<(), JobError> {
+    pub async fn raise_format(&mut self, shared: &PartitionContext) -> Result<(), JobError> {
         if let Some(entry) = self.plan(&shared.metadata.image(), shared.incarnation(), shared.env.elapsed()) {
             let entry = FormatRaised { upgraded_ms: Some(shared.env.now_ms()), ..entry };
             shared.metadata.propose(Entry::FormatRaised(entry)).await?;

@@ -30,7 +30,7 @@ use super::replace::{Replaced, Replacement, Written};
 use super::rewrite_locks::RewriteLocks;
 use crate::jobs;
 use crate::metadata::{Image, ObjectId};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 use crate::storage::{PageInfo, SegmentError, SegmentStore};
 
 /// The longest rest after a slice.
@@ -47,7 +47,7 @@ type Pages = HashMap<(Uuid, i32, ObjectId), Vec<(PageInfo, Bytes)>>;
 
 /// Merges segments. The merger plans from the metadata image and never accesses a partition.
 pub(crate) struct Merger {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     rewrite_locks: Arc<RewriteLocks>,
     rules: Rules,
     scope: Scope,
@@ -68,7 +68,11 @@ pub(crate) enum Merged {
 }
 
 impl Merger {
-    pub(super) fn new(shared: Arc<Shared>, rewrite_locks: Arc<RewriteLocks>, rules: Rules) -> Merger {
+    pub(super) fn new(
+        shared: Arc<PartitionContext>,
+        rewrite_locks: Arc<RewriteLocks>,
+        rules: Rules,
+    ) -> Merger {
         let scope = Scope { node_id: shared.config.node_id, ..Scope::default() };
         Merger { shared, rewrite_locks, rules, scope, prefers_rewrite: false, repairs_seen: 0 }
     }

@@ -1,7 +1,7 @@
 //! Retention of records, and expiry of idle producers and of unread prefetches. Retention deletes whole
 //! ranges: a merged range expires with its youngest record.
 //!
-//! A broker may decide this only while no other has taken over its partitions: [`Shared::is_superseded`].
+//! A broker may decide this only while no other has taken over its partitions: [`PartitionContext::is_superseded`].
 
 mod unvalidated;
 
@@ -13,11 +13,10 @@ use futures::{StreamExt, stream};
 
 use super::REQUESTS_IN_FLIGHT;
 use crate::config::address;
-use crate::forward::alias;
 use crate::jobs::Job;
 use crate::metadata::config::TopicSettings;
 use crate::metadata::{BrokerImage, Image, Span};
-use crate::partition::{Partition, PartitionRegistry, Shared, View};
+use crate::partition::{Partition, PartitionContext, PartitionRegistry, View, producer_alias};
 use crate::storage::{FencedBy, SegmentError};
 
 /// The index pages of one partition that a round reads; the next round continues.
@@ -27,12 +26,12 @@ const DECODING_PER_ROUND: Duration = Duration::from_secs(60);
 
 /// Advances the log start offsets of all partitions and expires their idle producers.
 pub(crate) struct Retention {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     registry: Arc<PartitionRegistry>,
 }
 
 impl Retention {
-    pub(super) fn new(shared: Arc<Shared>, registry: Arc<PartitionRegistry>) -> Retention {
+    pub(super) fn new(shared: Arc<PartitionContext>, registry: Arc<PartitionRegistry>) -> Retention {
         Retention { shared, registry }
     }
 
@@ -94,7 +93,7 @@ pub(crate) fn successor(image: &Image, node_id: i32, epoch: i64) -> Option<Fence
     Some(FencedBy { node_id, epoch: *epoch, address: address(host, *port) })
 }
 
-impl Shared {
+impl PartitionContext {
     /// Whether another broker has taken over this id, according to the newest metadata; also true if they
     /// can't be read. A takeover ends the WAL, and with it the broker.
     pub(crate) async fn is_superseded(&self) -> bool {
@@ -224,8 +223,9 @@ impl Partition {
         let log = &mut state.log;
         let transactions = &log.transactions;
         // The complement of a forwarded producer's ID has its sequence base.
-        let keep =
-            |id: i64| transactions.open_since(id).is_some() || (is_linked && alias::is_own(!id, &image));
+        let keep = |id: i64| {
+            transactions.open_since(id).is_some() || (is_linked && producer_alias::is_own(!id, &image))
+        };
         log.producers.expire(oldest_ms, config.producers_per_partition_max, keep);
         order.retain(|id, _| log.producers.0.contains_key(id));
     }

@@ -28,7 +28,7 @@ use crate::metadata::entry::{
 };
 use crate::metadata::{ObjectId, PartitionId, Placement, ProposeError, SnapshotAt};
 use crate::partition::snapshot::{Encoded, SnapshotBuilder, SnapshotName};
-use crate::partition::{Partition, PartitionRegistry, Shared, snapshot_keys};
+use crate::partition::{Partition, PartitionContext, PartitionRegistry, snapshot_keys};
 use crate::safeguard::Safeguard;
 use crate::storage::FencedBy;
 
@@ -48,7 +48,7 @@ pub(crate) struct Transfer {
 
 /// Moves the batches of all partitions from the WAL to segments in the object store.
 pub(crate) struct Uploader {
-    shared: Arc<Shared>,
+    shared: Arc<PartitionContext>,
     registry: Arc<PartitionRegistry>,
 }
 
@@ -76,7 +76,7 @@ struct Part {
 }
 
 impl Uploader {
-    pub(super) fn new(shared: Arc<Shared>, registry: Arc<PartitionRegistry>) -> Uploader {
+    pub(super) fn new(shared: Arc<PartitionContext>, registry: Arc<PartitionRegistry>) -> Uploader {
         Uploader { shared, registry }
     }
 

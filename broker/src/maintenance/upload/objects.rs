@@ -12,7 +12,7 @@ use towpath_wire::batch::Batch;
 use crate::maintenance::expiry::Expiry;
 use crate::metadata::config::{BrokerDefaults, TopicSettings};
 use crate::metadata::{Entry, Image, ObjectId, PartitionId, SegmentCommitted, WalTrim};
-use crate::partition::{PARALLEL_REQUESTS_MAX, Shared};
+use crate::partition::{PARALLEL_REQUESTS_MAX, PartitionContext};
 use crate::storage::{SegmentBuilder, StorageConfig};
 
 /// On a slow network, parallel puts can all time out although a single put would succeed. After this time
@@ -66,7 +66,7 @@ impl UploadedObjects {
     }
 }
 
-impl Shared {
+impl PartitionContext {
     /// Puts the runs, and retries until all are durable. `runs` is ordered by partition, and has each
     /// partition at most once.
     pub async fn put_runs(&self, runs: Vec<Run>) -> UploadedObjects {

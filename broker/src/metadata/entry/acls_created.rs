@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Rejection;
+use crate::acl::Acl;
 use crate::metadata::image::Image;
-use crate::security::acl::Acl;
 
 /// Adds ACLs; those that exist already are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,14 +10,13 @@ use towpath_wire::scram::Hash;
 use uuid::Uuid;
 
 use super::cluster::{ClusterImage, Placement};
-use super::config::{BrokerDefaults, TopicSettings};
-use super::config::{PROMOTED, WRITTEN_BACK, mirror_state};
+use super::config::{BrokerDefaults, PROMOTED, TopicSettings, WRITTEN_BACK, mirror_state};
 use super::entry::{Backups, ClientQuotas, Damage, Entry, Rejection, ScramCredential, Trash};
 use super::portable::NO_BROKER;
 use super::{Format, IndexPage, ObjectId, Objects, PRODUCER_ID_FIRST, PartitionId, PartitionSegments};
+use crate::acl::Acls;
 use crate::address::address;
 use crate::safeguard::Safeguard;
-use crate::security::acl::Acls;
 
 /// The cluster's metadata at one point of the log. Cloning is cheap; a change copies only the maps and the
 /// topics that it touches.

@@ -1,10 +1,10 @@
 //! How entries change the image.
 
 use super::*;
+use crate::acl::{Acl, Operation, Pattern, Permission, ResourceType};
 use crate::metadata::entry::*;
 use crate::metadata::segments::SegmentRange;
-use crate::security::Principal;
-use crate::security::acl::{Acl, Operation, Pattern, Permission, ResourceType};
+use crate::principal::Principal;
 
 pub(crate) fn topic(name: &str, number: u128, partitions: i32) -> TopicCreated {
     let (configs, internal) = (BTreeMap::new(), false);

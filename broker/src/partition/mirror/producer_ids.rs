@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use bytes::BytesMut;
 use towpath_wire::batch::{Batch, ControlKind, patch_producer_id};
 
-use crate::forward::alias;
 use crate::metadata::Format;
 use crate::metadata::entry::{Entry, FormatRaised};
-use crate::partition::{Partition, Refusal, refuse};
+use crate::partition::{Partition, Refusal, producer_alias, refuse};
 
 impl Partition {
     /// Restores the IDs of this cluster's forwarded producers, and translates those of other producers that
@@ -33,7 +32,7 @@ impl Partition {
                 if is_marker && batch.base_offset() >= log_end {
                     untranslated.remove(&source_id);
                 }
-            } else if let Some(own) = alias::from_source(source_id, &image) {
+            } else if let Some(own) = producer_alias::from_source(source_id, &image) {
                 *batch = with_producer_id(batch, own)?;
             } else if image.mirrored_producer_id(source_id) != source_id {
                 *batch = with_producer_id(batch, image.mirrored_producer_id(source_id))?;

@@ -12,10 +12,9 @@
 use bytes::{Bytes, BytesMut};
 use towpath_wire::batch::{Batch, shift_sequence, views};
 
-use crate::forward::alias;
 use crate::metadata::PRODUCER_ID_FIRST;
 use crate::partition::producers::{Producers, Written};
-use crate::partition::{Partition, ProducerEpoch, State, WalEntry};
+use crate::partition::{Partition, ProducerEpoch, State, WalEntry, producer_alias};
 
 /// Stands for the counterpart of a producer without transactions.
 const ALIAS: i64 = -1;
@@ -49,7 +48,7 @@ impl Partition {
         }
         let image = self.shared.metadata.image();
         let producers = &state.log.producers;
-        let aliased = producers.0.iter().filter(|(id, _)| alias::is_own(**id, &image));
+        let aliased = producers.0.iter().filter(|(id, _)| producer_alias::is_own(**id, &image));
         let changed = aliased.filter_map(|(&id, known)| {
             let (own, base) = (ProducerEpoch { id, epoch: known.epoch }, following(known.last_sequence()?));
             (producers.base(own, ALIAS) != Some(base)).then_some((own, base))

@@ -19,7 +19,7 @@ use super::delta::{self, Indexed};
 use super::rebuild::rebuild;
 use super::{Encoded, Snapshot, checked_body, list, with_crc};
 use crate::metadata::{Format, Image, ObjectId, SnapshotAt};
-use crate::partition::{PARALLEL_REQUESTS_MAX, Shared};
+use crate::partition::{PARALLEL_REQUESTS_MAX, PartitionContext};
 use crate::storage::{SegmentError, SegmentStore};
 
 const MANIFEST_MAGIC: [u8; 8] = *b"TOWPSNM1";
@@ -76,7 +76,7 @@ impl Manifest {
     }
 }
 
-impl Shared {
+impl PartitionContext {
     /// Stores this broker's snapshot, as a delta if that is cheaper. The caller has locked `uploading`.
     pub async fn store_own_snapshot(&self, name: SnapshotName, snapshot: Encoded) -> SnapshotAt {
         if let Some(mut manifest) = self.as_delta(name, &snapshot) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::stored::{read_joined, snapshot_keys};
-use crate::partition::Shared;
+use crate::partition::PartitionContext;
 use crate::storage::SegmentError;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(300);
@@ -23,7 +23,7 @@ pub(crate) struct SnapshotUpkeep {
     pub is_lost: AtomicBool,
 }
 
-impl Shared {
+impl PartitionContext {
     /// Begins the grace period of these objects, and deletes those whose period has ended. Returns false if a
     /// deletion has failed, which the next call repeats.
     pub async fn retire_snapshots(&self, keys: Vec<String>) -> bool {

@@ -17,8 +17,9 @@ use towpath_http::{Certificate, PemFiles};
 use towpath_wire::distinguished_name;
 use towpath_wire::legacy_tls::{self, LegacyVerifier};
 
-use super::{Principal, PrincipalMapping};
+use super::PrincipalMapping;
 use crate::config::{ClientAuth, TlsFiles};
+use crate::principal::Principal;
 
 const OLD_VERSION_FIX: &str =
     "set `tls.legacy_certificates: true` for this listener, or reissue the certificate as version 3";

@@ -21,13 +21,13 @@ use towpath_env::Env;
 use towpath_wire::frame::{FrameError, RequestHead, parse_request_head};
 
 use super::budget::{Charge, Shares};
-use super::frame_reader::{Frame, FrameReader, ReadError, ReadLimits};
+use super::frame_reader::{Frame, FrameLimits, FrameReader, ReadError};
 use super::inlet::Inlet;
 use super::outlet::Outlet;
 use super::response::Response;
 use super::window::ProduceWindow;
 use crate::metrics::ServerMetrics;
-use crate::security::Principal;
+use crate::principal::Principal;
 use crate::storage::LeaseError;
 
 /// Responses that are ready together go out together, up to this many bytes.
@@ -189,11 +189,11 @@ pub trait Handler: Send {
 /// What a connection needs besides its socket and its handler.
 pub struct ConnectionContext {
     /// Bounds on reading.
-    pub read: ReadLimits,
+    pub read: FrameLimits,
     /// If set, the principal's share replaces the budget of `read`.
     pub shares: Option<Arc<Shares<Principal>>>,
     /// Bounds until the client has logged in; `None`: it need not, or has done so.
-    pub read_before_login: Option<ReadLimits>,
+    pub read_before_login: Option<FrameLimits>,
     /// Longest time a client may take nothing of a response.
     pub write_timeout: Duration,
     /// Pipelined requests in flight.
@@ -209,9 +209,9 @@ pub struct ConnectionContext {
 }
 
 impl ConnectionContext {
-    fn read_limits(&self, principal: Principal) -> ReadLimits {
+    fn read_limits(&self, principal: Principal) -> FrameLimits {
         match &self.shares {
-            Some(shares) => ReadLimits { budget: shares.of(principal), ..self.read.clone() },
+            Some(shares) => FrameLimits { budget: shares.of(principal), ..self.read.clone() },
             None => self.read.clone(),
         }
     }

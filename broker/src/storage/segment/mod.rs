@@ -24,6 +24,6 @@ pub(crate) use format::{Cover, SegmentBuilder, checksum_of, disagreement, footer
 pub use pages::Pages;
 pub(crate) use parallel::{RangeRead, RangeResults, is_small};
 pub(crate) use prefetch::RANGES_AHEAD_MAX;
-pub use read::SegmentRead;
 pub(crate) use read::size_bytes;
+pub use read::{ReadLimits, SegmentRead};
 pub use store::{SegmentError, SegmentStore};

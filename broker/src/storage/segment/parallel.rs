@@ -20,7 +20,7 @@ use super::format::{PAGE_BYTES, PageInfo, disagreement, sum_all};
 use super::read::SegmentRead;
 use super::store::{SegmentError, SegmentStore, checksum_mismatch};
 use crate::metadata::{ObjectId, SegmentRange};
-use crate::partition::ReadLimits;
+use crate::storage::ReadLimits;
 
 /// Concurrent reads of one fetch.
 const READS_INFLIGHT: usize = 32;

@@ -14,7 +14,15 @@ use super::pages::Pages;
 use super::parallel::is_small;
 use super::store::{SegmentError, SegmentStore, damaged};
 use crate::metadata::{ObjectId, SegmentRange};
-use crate::partition::ReadLimits;
+
+/// How much a read returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadLimits {
+    /// Most bytes of batches.
+    pub bytes_max: usize,
+    /// The first batch is returned even if it is larger.
+    pub at_least_one: bool,
+}
 
 /// Batches read from one range.
 #[derive(Clone, Debug, Default)]

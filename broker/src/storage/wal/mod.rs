@@ -36,7 +36,7 @@ pub use object::{
     collect_unused_wal, fence_object_wal,
 };
 pub(crate) use object::{PutBudget, SlotId};
-use queue::Shared;
+use queue::WalQueue;
 
 use crate::background::Background;
 
@@ -53,7 +53,7 @@ pub enum WalKind {
 
 /// Takes records in order and makes them durable.
 pub struct Wal {
-    shared: Arc<Shared>,
+    shared: Arc<WalQueue>,
     wal_id: Uuid,
     lease: Lease,
     /// `None`: a disk WAL.
@@ -209,7 +209,7 @@ impl Drop for Wal {
 }
 
 #[must_use]
-pub struct Pause<'a>(&'a Shared);
+pub struct Pause<'a>(&'a WalQueue);
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
@@ -220,7 +220,7 @@ impl Drop for Pause<'_> {
 /// See [`Wal::group_writes`].
 #[must_use]
 pub struct WriteGroup<'a> {
-    shared: &'a Shared,
+    shared: &'a WalQueue,
     first_sequence: u64,
 }
 

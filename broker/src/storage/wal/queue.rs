@@ -11,7 +11,7 @@ use super::{FencedBy, Owner, Urgency, WalError, WalRecord};
 use crate::storage::metrics::WalMetrics;
 
 /// The state that appenders and the writer share.
-pub(super) struct Shared {
+pub(super) struct WalQueue {
     pub queue: Mutex<Queue>,
     /// Where the disk WAL's writer waits, which is a thread.
     pub thread: Condvar,
@@ -75,8 +75,8 @@ fn fail_later(owner: Arc<dyn Owner>, error: WalError) {
     let _ = FAILURES.send((owner, error));
 }
 
-impl Shared {
-    pub fn new(next_sequence: u64, env: Env, metrics: WalMetrics) -> Shared {
+impl WalQueue {
+    pub fn new(next_sequence: u64, env: Env, metrics: WalMetrics) -> WalQueue {
         let queue = Queue {
             records: VecDeque::new(),
             health: Health::Good,
@@ -92,7 +92,7 @@ impl Shared {
             next_sequence,
             closed: Vec::new(),
         };
-        Shared {
+        WalQueue {
             queue: Mutex::new(queue),
             thread: Condvar::new(),
             task: Notify::new(),
@@ -205,7 +205,7 @@ impl Shared {
         closed
     }
 
-    /// Accepts no records until [`Shared::resume`]. [`Shared::accepting`] returns the newest reason.
+    /// Accepts no records until [`WalQueue::resume`]. [`WalQueue::accepting`] returns the newest reason.
     pub fn suspend(&self, reason: WalError) {
         let mut queue = self.queue.lock();
         match &mut queue.health {
@@ -219,7 +219,7 @@ impl Shared {
         }
     }
 
-    /// Accepts records again after [`Shared::suspend`].
+    /// Accepts records again after [`WalQueue::suspend`].
     pub fn resume(&self) {
         let mut queue = self.queue.lock();
         if let Health::Suspended(reason) = &queue.health {

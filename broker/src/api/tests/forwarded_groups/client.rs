@@ -11,14 +11,14 @@ use towpath_wire::consumer::{read_assignment, write_assignment};
 
 use super::*;
 use crate::api;
-use crate::server::ClientContext;
-use crate::shared::Shared;
+use crate::client::ClientContext;
+use crate::state::BrokerState;
 
 /// The leader epoch of every commit.
 pub const EPOCH: i32 = 7;
 
 pub struct Consumer {
-    pub broker: Weak<Shared>,
+    pub broker: Weak<BrokerState>,
     pub ctx: ClientContext,
     pub id: StrBytes,
     pub generation: i32,
@@ -60,7 +60,7 @@ impl Consumer {
         }
     }
 
-    fn broker(&self) -> Arc<Shared> {
+    fn broker(&self) -> Arc<BrokerState> {
         self.broker.upgrade().unwrap()
     }
 

@@ -20,7 +20,7 @@ use self::client::Consumer;
 use super::*;
 use crate::BrokerConfig;
 use crate::broker::tests::PATIENCE;
-use crate::forward::SourceConfig;
+use crate::config::SourceConfig;
 use crate::metadata::config::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING,
 };
@@ -125,7 +125,13 @@ impl Sides {
 
     async fn try_link(&self, op: GroupOp) -> LinkGroupResponse {
         let request = LinkGroupRequest { link: "shop".into(), group: GROUP.into(), op };
-        crate::api::link_group::handle(&self.target.shared, &client::context("shop-link"), 0, request).await
+        crate::api::private::link_group::handle(
+            &self.target.shared,
+            &client::context("shop-link"),
+            0,
+            request,
+        )
+        .await
     }
 
     async fn link(&self, op: GroupOp) -> LinkGroupState {

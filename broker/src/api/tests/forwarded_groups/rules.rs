@@ -6,8 +6,9 @@ use towpath_wire::private::PartitionEnd;
 
 use super::client::EPOCH;
 use super::*;
+use crate::config::AuthorizerKind;
 use crate::metadata::config::WRITTEN_BACK;
-use crate::security::{AuthorizerKind, Principal};
+use crate::principal::Principal;
 
 fn with_acls(config: &mut BrokerConfig) {
     config.authorizer = Some(AuthorizerKind::Acls);

@@ -7,7 +7,7 @@ use kafka_protocol::messages::*;
 use super::client::{GROUP, TIMEOUT_MS, result, text};
 use super::*;
 use crate::partition::{Origin, ProducerEpoch};
-use crate::security::Principal;
+use crate::principal::Principal;
 
 /// Sends a marker for the producer's current epoch.
 pub async fn write_marker(producer: &Producer, index: i32, commits: bool) -> Result<(), ResponseError> {

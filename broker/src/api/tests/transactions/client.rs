@@ -14,9 +14,10 @@ use towpath_wire::frame::parse_request_head;
 
 use crate::api::Dispatch;
 use crate::broker::tests::request_frame;
+use crate::client::ClientContext;
 use crate::partition::ProducerEpoch;
-use crate::server::{Answer, ClientContext, Handler, Request, Started};
-use crate::shared::Shared;
+use crate::server::{Answer, Handler, Request, Started};
+use crate::state::BrokerState;
 
 pub const TOPIC: &str = "orders";
 pub const GROUP: &str = "billing";
@@ -35,7 +36,7 @@ pub fn result(code: i16) -> Result<(), ResponseError> {
 /// A clone is the same instance on the same connection.
 #[derive(Clone)]
 pub struct Producer {
-    pub broker: Arc<Shared>,
+    pub broker: Arc<BrokerState>,
     pub client: ClientContext,
     pub id: StrBytes,
     pub is_v2: bool,
@@ -53,7 +54,7 @@ fn connection() -> ClientContext {
 }
 
 impl Producer {
-    pub fn new(broker: &Arc<Shared>, id: &str, is_v2: bool) -> Producer {
+    pub fn new(broker: &Arc<BrokerState>, id: &str, is_v2: bool) -> Producer {
         Producer {
             broker: Arc::clone(broker),
             client: connection(),
@@ -66,7 +67,7 @@ impl Producer {
         }
     }
 
-    pub fn reconnect(&mut self, broker: &Arc<Shared>) {
+    pub fn reconnect(&mut self, broker: &Arc<BrokerState>) {
         (self.broker, self.client) = (Arc::clone(broker), connection());
     }
 
@@ -239,7 +240,7 @@ impl Producer {
 }
 
 /// Fetches one batch at a time, and skips aborted records as Kafka's consumer does.
-pub async fn read_committed(broker: &Arc<Shared>, topic: &str, index: i32) -> Vec<String> {
+pub async fn read_committed(broker: &Arc<BrokerState>, topic: &str, index: i32) -> Vec<String> {
     let client = Producer::new(broker, "", false);
     let topic_id = broker.metadata.image().topic(topic).unwrap().id;
     let mut next = broker.partitions.get(topic_id, index).unwrap().offsets().log_start;

@@ -9,7 +9,7 @@ use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp, Writes};
 
 use super::*;
 use crate::Broker;
-use crate::api::link_topics;
+use crate::api::private::link_topics;
 use crate::api::tests::broker_with_orders;
 use crate::metadata::config::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING,
@@ -23,11 +23,11 @@ struct Sides {
 }
 
 struct Target {
-    shared: Arc<Shared>,
+    shared: Arc<BrokerState>,
     store: Arc<FaultyStore>,
 }
 
-async fn until(broker: &Shared, condition: impl AsyncFn() -> bool) {
+async fn until(broker: &BrokerState, condition: impl AsyncFn() -> bool) {
     let deadline = broker.env.elapsed() + Duration::from_secs(60);
     while !condition().await {
         assert!(broker.env.elapsed() < deadline);

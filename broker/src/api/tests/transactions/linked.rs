@@ -5,7 +5,7 @@ use towpath_wire::private::{LinkTopicsRequest, TopicsOp};
 
 use super::client::result;
 use super::*;
-use crate::api::link_topics;
+use crate::api::private::link_topics;
 use crate::metadata::config::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID, MIRROR_STATE, MIRRORING, WRITTEN_BACK,
 };
@@ -27,7 +27,7 @@ async fn with_link(state: &str) -> Cluster {
 }
 
 /// Returns the message of the operation's error.
-async fn operate(broker: &Arc<Shared>, op: TopicsOp) -> Option<String> {
+async fn operate(broker: &Arc<BrokerState>, op: TopicsOp) -> Option<String> {
     let request =
         LinkTopicsRequest { link: "shop".into(), topics: vec![LINKED.into()], op, check_forwarding: None };
     link_topics::handle(broker, request).await.error.map(|error| error.message)

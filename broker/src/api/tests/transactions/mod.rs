@@ -19,7 +19,7 @@ use towpath_shared_log::fault::{Faults, FaultyStore};
 use self::client::{Producer, TOPIC};
 use crate::broker::tests::distant::{Bucket, Distant};
 use crate::metadata::entry::TopicCreated;
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 /// The versions of a client with KIP-890 part 2, and of one without.
 const PROTOCOLS: [bool; 2] = [true, false];
@@ -29,7 +29,7 @@ const NONE: [&str; 0] = [];
 struct Cluster {
     bucket: Bucket,
     yaml: String,
-    shared: Arc<Shared>,
+    shared: Arc<BrokerState>,
     store: Arc<FaultyStore>,
 }
 

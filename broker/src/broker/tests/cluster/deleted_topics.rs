@@ -10,10 +10,10 @@ use super::backup_workload::{Backups, location};
 use super::client::{To, fetch_request, text};
 use super::workloads::write_transaction;
 use super::world::{World, ms};
-use crate::api::inspect_store;
+use crate::api::private::inspect_store;
 use crate::metadata::tests::topic;
 use crate::metadata::{Entry, Format, Image};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::trash::{self, TopicRestore};
 
 /// Has the record 7 in `events`, and the committed offset 1.
@@ -56,7 +56,7 @@ fn restore(world: &mut World, name: impl ToString, replaces: bool) -> TopicResto
         .run(async move |client| trash::restore(&location(&client, now, objects), &name, replaces).await);
     if let Ok(TopicRestore::Restored { topic, is_served, .. }) = &outcome {
         let hosts = world.network.hosts.lock();
-        let has_topic = |broker: &Shared| broker.metadata.image().visible_topic(topic.id).is_some();
+        let has_topic = |broker: &BrokerState| broker.metadata.image().visible_topic(topic.id).is_some();
         assert!(*is_served && hosts.values().all(|(_, broker)| has_topic(broker)));
     }
     outcome.unwrap()

@@ -11,8 +11,9 @@ use super::client::produce_request;
 use super::world::{World, ms};
 use crate::api::Dispatch;
 use crate::broker::tests::request_frame;
+use crate::client::ClientContext;
 use crate::partition::tests::batch;
-use crate::server::{ClientContext, Handler, Request, Started};
+use crate::server::{Handler, Request, Started};
 
 const CLIENT_ID: &str = "shop-towpath_zone_2";
 const REQUESTS: usize = 150;

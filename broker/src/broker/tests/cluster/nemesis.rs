@@ -14,7 +14,7 @@ use super::world::{HEALTHY, World, ms};
 use crate::broker::tests::distant::NEAR;
 use crate::metadata::entry::{BrokerStateChanged, Entry, StateChange};
 use crate::metadata::{Image, MemberState};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 
 const RECOVERY_MAX_MS: u64 = 120_000;
 
@@ -116,7 +116,11 @@ impl Nemesis<'_> {
     }
 
     /// Starts work that the broker could have started by itself at any time.
-    fn on<F: Future<Output = ()> + Send + 'static>(&self, node_id: i32, work: impl FnOnce(Arc<Shared>) -> F) {
+    fn on<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        node_id: i32,
+        work: impl FnOnce(Arc<BrokerState>) -> F,
+    ) {
         let Some((runtime, broker)) = self.world.network.hosts.lock().get(&node_id).cloned() else { return };
         let _runtime = runtime.enter();
         broker.cluster.clone().unwrap().spawn("the nemesis", work(broker));

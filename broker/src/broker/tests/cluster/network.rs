@@ -17,14 +17,15 @@ use towpath_wire::private::PEER;
 
 use super::store_client::Hold;
 use crate::api::Dispatch;
+use crate::client::ClientContext;
 use crate::cluster::{Lane, PeerError, Transport};
-use crate::server::{Answer, ClientContext, Handler, Request, Started};
-use crate::shared::Shared;
+use crate::server::{Answer, Handler, Request, Started};
+use crate::state::BrokerState;
 
 pub struct Network {
     random: Env,
     /// The brokers that accept connections.
-    pub hosts: Mutex<BTreeMap<i32, (Handle, Arc<Shared>)>>,
+    pub hosts: Mutex<BTreeMap<i32, (Handle, Arc<BrokerState>)>>,
     /// Messages from the first broker to the second are lost. Clients reach all brokers.
     pub cut: Mutex<BTreeSet<(i32, i32)>>,
     /// A firewall refuses the connections of these brokers to all others.

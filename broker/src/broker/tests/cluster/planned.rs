@@ -8,7 +8,8 @@ use towpath_wire::batch::BatchBuilder;
 use super::client::*;
 use super::workloads;
 use super::world::{World, ms};
-use crate::security::{AuthorizerKind, Principal};
+use crate::config::AuthorizerKind;
+use crate::principal::Principal;
 
 #[test]
 fn a_transfer_redirects_waiting_consumers_and_producers_within_200_ms() {

@@ -17,15 +17,15 @@ use towpath_wire::private::StoreStatus;
 use super::client::Client;
 use super::network::{Network, Peers, extend_trace};
 use super::store_client::StoreClient;
-use crate::api::describe_brokers;
+use crate::api::private::describe_brokers;
 use crate::background::Background;
 use crate::broker::tests::distant::{NEAR, ROUND_TRIP, opening};
 use crate::broker::{OpenStore, process};
+use crate::client::{ClientContext, Endpoint};
 use crate::cluster::Transport;
 use crate::metadata::Image;
 use crate::partition::tests::NOW_MS;
-use crate::server::{ClientContext, Endpoint};
-use crate::shared::Shared;
+use crate::state::BrokerState;
 use crate::storage::WalError;
 use crate::{BrokerConfig, Failed};
 
@@ -238,7 +238,7 @@ impl World {
         self.clients.block_on(task).unwrap()
     }
 
-    pub fn broker(&self, node_id: i32) -> Arc<Shared> {
+    pub fn broker(&self, node_id: i32) -> Arc<BrokerState> {
         self.network.hosts.lock()[&node_id].1.clone()
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::group::config::MigrationPolicy;
+use crate::config::MigrationPolicy;
 use crate::group::records::{GroupRecord, Record};
 
 #[tokio::test(start_paused = true)]

@@ -19,11 +19,12 @@ use towpath_wire::private::{GroupOp, LinkGroupRequest, LinkGroupState, Route};
 use uuid::Uuid;
 
 use super::memory_backing::MemoryBacking;
+use crate::client::ClientContext;
+use crate::config::GroupConfig;
 use crate::group::classic::{JoinInput, JoinResult, Protocol, SyncInput};
 use crate::group::consumer::{HeartbeatInput, HeartbeatResult, Viewer};
 use crate::group::records::PartitionSet;
-use crate::group::{Commit, CommittedOffset, GroupConfig, Groups};
-use crate::server::ClientContext;
+use crate::group::{Commit, CommittedOffset, Groups};
 
 /// The id of topic `t`.
 const T: Uuid = Uuid::from_u128(1);

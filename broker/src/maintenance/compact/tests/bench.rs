@@ -6,8 +6,8 @@ use towpath_wire::batch::{Batch, BatchBuilder, RecordView, split};
 
 use super::model::shown;
 use crate::partition::tests::{NOW_MS, TOPIC, World};
-use crate::partition::{Isolation, Origin, Partition, ReadLimits};
-use crate::storage::StorageConfig;
+use crate::partition::{Isolation, Origin, Partition};
+use crate::storage::{ReadLimits, StorageConfig};
 
 /// Any new record makes a pass due.
 pub(super) const EAGER: [(&str, &str); 2] =

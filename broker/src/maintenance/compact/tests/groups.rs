@@ -3,9 +3,10 @@
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 
-use crate::group::{Commit, CommittedOffset, GroupConfig, Groups};
+use crate::client::ClientContext;
+use crate::config::GroupConfig;
+use crate::group::{Commit, CommittedOffset, Groups};
 use crate::partition::tests::World;
-use crate::server::ClientContext;
 
 fn groups(world: &World) -> Groups {
     let config = GroupConfig { offsets_partitions: 2, ..GroupConfig::default() };

@@ -13,7 +13,8 @@ use crate::metadata::config::{MIRROR_STATE, WRITTEN_BACK};
 use crate::metadata::entry::{ConfigResource, ConfigsAltered, Entry};
 use crate::partition::mirror::{MirrorBatches, MirrorIdentity};
 use crate::partition::tests::World;
-use crate::partition::{AppendError, Isolation, ReadLimits};
+use crate::partition::{AppendError, Isolation};
+use crate::storage::ReadLimits;
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]

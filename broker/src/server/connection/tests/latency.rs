@@ -7,6 +7,7 @@ use super::*;
 use crate::broker::tests::distant::{Bucket, Distant, PARTITIONS, ROUND_TRIP};
 use crate::partition::tests::{TOPIC, batch};
 use crate::partition::{Origin, Partition};
+use crate::server::ProduceWindow;
 
 const BATCH_BYTES: usize = 16 << 10;
 const LOAD_SECONDS: f64 = 4.0;
@@ -41,7 +42,8 @@ impl Handler for Appender {
 async fn produce(broker: &Distant, partition: i32, bytes_per_second: f64) -> Duration {
     let (shared, env) = (&broker.shared, &broker.shared.env);
     let (client, server) = tokio::io::duplex(64 * 1024);
-    let mut context = context(env, shared.config.produce_window(), IntGauge::new("held", "held").unwrap());
+    let mut context =
+        context(env, ProduceWindow::configured(&shared.config), IntGauge::new("held", "held").unwrap());
     context.read.bytes_max = shared.config.limits.request_bytes_max;
     context.read.charge_step_bytes = 1 << 20;
     context.read.budget = ByteBudget::new(1 << 28, IntGauge::new("held", "held").unwrap());

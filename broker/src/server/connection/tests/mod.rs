@@ -9,9 +9,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::*;
+use crate::client::mute::Mute;
 use crate::config::Limits;
 use crate::server::budget::ByteBudget;
-use crate::server::mute::Mute;
 use crate::server::response::head;
 
 /// Produce: pipelines here too.
@@ -81,7 +81,7 @@ struct Bench {
 fn context(env: &Env, window: ProduceWindow, inflight_bytes: IntGauge) -> ConnectionContext {
     let stopping = CancellationToken::new();
     ConnectionContext {
-        read: ReadLimits {
+        read: FrameLimits {
             bytes_max: 1024,
             idle_timeout: Duration::from_secs(600),
             frame_timeout: Duration::from_secs(30),

@@ -14,14 +14,13 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use towpath_env::Env;
-use towpath_env::panic;
+use towpath_env::{Env, panic};
 use uuid::Uuid;
 
 use super::error::{WalError, WalOpenError};
 use super::frame::HEADER_BYTES;
 use super::lease::Lease;
-use super::queue::Shared;
+use super::queue::WalQueue;
 use super::{Replayed, Wal};
 use crate::background::Background;
 use crate::storage::metrics::WalMetrics;
@@ -98,7 +97,7 @@ impl Wal {
         // A WAL unknown to the store counts from zero, as the store does once it is bound to this WAL.
         let known = found.wal_id.is_some() && found.wal_id == settings.expected;
         let next_sequence = found.end_sequence.max(if known { settings.trimmed_to } else { 0 });
-        let shared = Arc::new(Shared::new(next_sequence, env, metrics));
+        let shared = Arc::new(WalQueue::new(next_sequence, env, metrics));
         // A recovered file ends where the next one begins; a trim past that end removes it.
         let ends = found.files.iter().map(|&(number, _)| number);
         let ends = ends.zip(found.files.iter().skip(1).map(|(_, first)| *first).chain([None]));

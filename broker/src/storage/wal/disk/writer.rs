@@ -8,7 +8,7 @@ use std::time::Duration;
 use towpath_env::Problem;
 
 use super::super::frame::{ALIGN, FRAME_BYTES, FrameInfo, encode_front, seed};
-use super::super::queue::{Health, Shared};
+use super::super::queue::{Health, WalQueue};
 use super::super::{WalError, WalRecord};
 use super::file_system::is_full;
 use super::files::{ActiveFile, WalFiles, WriteFailure};
@@ -20,7 +20,7 @@ const FULL_RETRY: Duration = Duration::from_millis(200);
 const COPIED_BODY_BYTES_MAX: usize = 512;
 
 pub(super) struct Writer {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<WalQueue>,
     pub files: WalFiles,
     pub active: Option<ActiveFile>,
     /// Every record below is on disk.

@@ -12,13 +12,13 @@ use super::slots::{ReadError, SILENT, Slots};
 use super::{ObjectWalSettings, ReadNewest, Registration};
 use crate::metadata::WalPosition;
 use crate::storage::wal::lease::Lease;
-use crate::storage::wal::queue::Shared;
+use crate::storage::wal::queue::WalQueue;
 use crate::storage::wal::{FencedBy, StoreFailure};
 
 /// The proofs of one broker.
 pub(super) struct Guard {
     slots: Arc<Slots>,
-    shared: Arc<Shared>,
+    shared: Arc<WalQueue>,
     own: Registration,
     newest: ReadNewest,
     lease: Lease,
@@ -34,7 +34,7 @@ pub(super) struct Guard {
 impl Guard {
     pub fn new(
         slots: Arc<Slots>,
-        shared: Arc<Shared>,
+        shared: Arc<WalQueue>,
         settings: &ObjectWalSettings,
         lease: Lease,
         first_slot: u64,

@@ -60,7 +60,7 @@ use self::slots::Slots;
 pub(super) use self::unuploaded::UnuploadedSlots;
 use self::writer::Writer;
 use super::lease::Lease;
-use super::queue::Shared;
+use super::queue::WalQueue;
 use super::{Replayed, Wal, WalError, WalOpenError};
 use crate::background::Background;
 use crate::metadata::WalPosition;
@@ -149,7 +149,7 @@ impl Wal {
         let slots = Arc::new(slots);
         let recovered = recover(&slots, &settings).await?;
         let lease = Lease::new(bounds.lease, env.clone(), metrics.clone());
-        let shared = Arc::new(Shared::new(recovered.next_sequence, env, metrics));
+        let shared = Arc::new(WalQueue::new(recovered.next_sequence, env, metrics));
         let first_slot = recovered.first_slot;
         let guard = Guard::new(slots.clone(), shared.clone(), &settings, lease.clone(), first_slot);
         // Recovery takes time: a broker that started meanwhile may have deleted slots before they were read
@@ -320,7 +320,7 @@ impl Drop for Object {
 }
 
 /// Runs the writer. If it panics, queued records can no longer become durable, so the WAL fails permanently.
-async fn run(writer: Writer, shared: Arc<Shared>, lease: Lease, ended: CancellationToken) {
+async fn run(writer: Writer, shared: Arc<WalQueue>, lease: Lease, ended: CancellationToken) {
     if let Err(why) = caught(writer.run()).await {
         let error = WalError::bug(format!("its writer panicked: {why}"));
         shared.fail(&error, std::collections::VecDeque::new());

@@ -25,7 +25,7 @@ use super::slot::{self, Content, Slot, SlotId};
 use super::slots::{Created, Slots};
 use super::unuploaded::UnuploadedSlots;
 use super::{ObjectWalBounds, ObjectWalSettings};
-use crate::storage::wal::queue::{Health, Shared};
+use crate::storage::wal::queue::{Health, WalQueue};
 use crate::storage::wal::{WalError, WalRecord};
 
 /// In request timeouts: how long a put may take before the WAL accepts no more records.
@@ -42,7 +42,7 @@ const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 const HEDGE_BYTES_PER_SECOND: f64 = 10e6;
 
 pub(super) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<WalQueue>,
     slots: Arc<Slots>,
     guard: Arc<Guard>,
     unuploaded: Arc<Mutex<UnuploadedSlots>>,
@@ -77,7 +77,7 @@ struct Group {
 
 impl Writer {
     pub fn new(
-        shared: Arc<Shared>,
+        shared: Arc<WalQueue>,
         slots: Arc<Slots>,
         guard: Arc<Guard>,
         unuploaded: Arc<Mutex<UnuploadedSlots>>,
