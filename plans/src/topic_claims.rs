@@ -12,14 +12,14 @@
 //! Of two links, at most one confirms, however long either pauses. Each link also reads its claims
 //! periodically, which finds the collisions of links that began without claims.
 //!
-//! Two folders can have the same plan, so only the tenure identifies a link. No timeout passes a claim on,
+//! Two folders can have the same plan, so only the term identifies a link. No timeout passes a claim on,
 //! because a service that is down cannot be distinguished from one that is lost.
 //!
 //! A link in the opposite direction has its claim on this link's source. Each link reads its source's claims
 //! after it has committed its own, so at least one of the two finds the other before it writes. A claim
 //! also passes on the clusters upstream of its source, so the same read finds a longer ring of links.
 //!
-//! Services on copies of one store have the same tenure. Each therefore commits its [`Process`] when it starts,
+//! Services on copies of one store have the same term. Each therefore commits its [`Process`] when it starts,
 //! and again whenever it finds an earlier one. The service that then finds a later process halts. A successor is
 //! always later than its predecessor, so a predecessor's delayed commit cannot halt it.
 
@@ -53,25 +53,26 @@ pub fn claim_rights(is_kafka: bool) -> Vec<Right> {
 
 /// A link, as its claims name it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Owner {
+pub struct Claimant {
     pub source_cluster_id: String,
     pub family: String,
     /// For messages.
     pub service: String,
-    /// Only the journal with this tenure of the family releases the claim.
-    pub tenure: String,
+    /// Only the journal with this term of the family releases the claim.
+    #[serde(rename = "tenure")]
+    pub term: String,
 }
 
-impl Owner {
-    /// A restarted service and a standby have other names, but the same tenure.
-    pub fn is_same_link(&self, other: &Owner) -> bool {
+impl Claimant {
+    /// A restarted service and a standby have other names, but the same term.
+    pub fn is_same_link(&self, other: &Claimant) -> bool {
         self.source_cluster_id == other.source_cluster_id
             && self.family == other.family
-            && self.tenure == other.tenure
+            && self.term == other.term
     }
 }
 
-impl std::fmt::Display for Owner {
+impl std::fmt::Display for Claimant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "family {} from cluster {}, on {}", self.family, self.source_cluster_id, self.service)
     }
@@ -97,11 +98,11 @@ pub struct Process {
 pub struct Claim {
     /// The topic's ID on the target.
     pub topic_id: String,
-    pub owner: Owner,
+    pub owner: Claimant,
     pub state: ClaimState,
     /// Another link that was already mirroring to the topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rival: Option<Owner>,
+    pub rival: Option<Claimant>,
     pub committed_ms: i64,
     /// The clusters whose records other links mirror to the owner's source, the nearest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -153,13 +154,13 @@ pub enum Step {
     /// Commits its confirmed claim without applying.
     Overwrite,
     /// The topic belongs to this other link, and must not be used.
-    Yield(Owner),
+    Yield(Claimant),
     /// Both links use the topic. The link commits `marked`, so that the other one stops too.
-    Collide { other: Owner, marked: Option<Box<Claim>> },
+    Collide { other: Claimant, marked: Option<Box<Claim>> },
 }
 
 /// `is_mirrored`: the link already has an offset map for the topic with this ID.
-pub fn next_step(own: &Owner, topic_id: &str, is_mirrored: bool, found: Option<&Claim>) -> Step {
+pub fn next_step(own: &Claimant, topic_id: &str, is_mirrored: bool, found: Option<&Claim>) -> Step {
     let free = if is_mirrored { Step::Overwrite } else { Step::Apply };
     let Some(claim) = found.filter(|claim| claim.topic_id == topic_id) else { return free };
     let is_own = claim.owner.is_same_link(own);
@@ -200,7 +201,7 @@ pub enum TopicUse {
 }
 
 /// The claim that a service commits in place of `claim`, to refresh or release it.
-pub fn maintained(claim: &Claim, use_by: impl Fn(&Owner) -> TopicUse, now_ms: i64) -> Option<Claim> {
+pub fn maintained(claim: &Claim, use_by: impl Fn(&Claimant) -> TopicUse, now_ms: i64) -> Option<Claim> {
     if claim.state == ClaimState::Released {
         return None;
     }
@@ -226,12 +227,12 @@ pub fn maintained(claim: &Claim, use_by: impl Fn(&Owner) -> TopicUse, now_ms: i6
 mod tests {
     use super::*;
 
-    fn owner(source: &str) -> Owner {
-        Owner {
+    fn owner(source: &str) -> Claimant {
+        Claimant {
             source_cluster_id: source.into(),
             family: "pay".into(),
             service: "s".into(),
-            tenure: "1".into(),
+            term: "1".into(),
         }
     }
 
@@ -319,13 +320,13 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_binds_one_topic_id_and_one_tenure() {
+    fn a_claim_binds_one_topic_id_and_one_term() {
         let found = claim("east", ClaimState::Confirmed);
         assert_eq!(next_step(&owner("west"), "id", false, Some(&found)), Step::Yield(owner("east")));
         assert_eq!(next_step(&owner("west"), "other", false, Some(&found)), Step::Apply);
-        let rival = Owner { tenure: "2".into(), ..owner("east") };
+        let rival = Claimant { term: "2".into(), ..owner("east") };
         assert_eq!(next_step(&rival, "id", false, Some(&found)), Step::Yield(owner("east")));
-        let standby = Owner { service: "standby".into(), ..owner("east") };
+        let standby = Claimant { service: "standby".into(), ..owner("east") };
         assert_eq!(next_step(&standby, "id", true, Some(&found)), Step::Keep);
     }
 
@@ -339,7 +340,7 @@ mod tests {
 
         let shared = Claim { rival: Some(owner("west")), ..found };
         let ends_east =
-            |link: &Owner| if *link == owner("east") { TopicUse::Ended } else { TopicUse::Unknown };
+            |link: &Claimant| if *link == owner("east") { TopicUse::Ended } else { TopicUse::Unknown };
         assert_eq!(maintained(&shared, ends_east, 0), Some(claim("west", ClaimState::Confirmed)));
     }
 }

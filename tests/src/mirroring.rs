@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker::link::topics::sync::{Follow, TopicSelection};
+use towpath_linker::link::topics::sync::{TopicSelection, TopicSync};
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::config::Limits;
 use towpath_linker_base::metrics::LinkMetrics;
@@ -68,7 +68,7 @@ pub struct Link {
     /// The data path.
     pub mirror: Arc<Mirror>,
     /// Keeps topics, partitions and configs in sync.
-    pub follow: Arc<Follow>,
+    pub follow: Arc<TopicSync>,
     /// Its counters.
     pub metrics: LinkMetrics,
     stop: CancellationToken,
@@ -155,7 +155,7 @@ impl Link {
         });
         let names = topics.iter().map(|&topic| topic.to_owned()).collect();
         let selection = TopicSelection { names, patterns: Vec::new() };
-        let follow = Arc::new(Follow::new(mirror.clone(), selection, None));
+        let follow = Arc::new(TopicSync::new(mirror.clone(), selection, None));
         follow.sync_topics().await?;
         let stop = CancellationToken::new();
         let following = tokio::spawn(follow.clone().run(stop.clone()));

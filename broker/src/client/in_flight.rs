@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::storage::Urgency;
+use crate::storage::FlushReason;
 
 /// Kafka's default for `max.in.flight.requests.per.connection`, and its maximum for an idempotent producer.
 const USUAL_LIMIT: usize = 5;
@@ -51,7 +51,7 @@ impl ProducesInFlight {
     /// If the producer is now blocked, returns the `wal_end` of its oldest request, whose response unblocks
     /// it. While that request is being written, the others therefore wait, and all requests of the next
     /// window share one put.
-    pub fn arrived(&self, request: Produced) -> Option<(u64, Urgency)> {
+    pub fn arrived(&self, request: Produced) -> Option<(u64, FlushReason)> {
         let window = &mut *self.0.lock();
         window.requests.push_back(request);
         let (count, since_response) =
@@ -72,9 +72,9 @@ impl ProducesInFlight {
         let cannot_grow = request.records == 1
             || (FULL_BATCH_BYTES_MIN..=USUAL_BATCH_BYTES).contains(&request.batch_bytes_max);
         let urgency = if are_full || (is_prompt && count == 1 && cannot_grow) {
-            Urgency::Backlog
+            FlushReason::Backlog
         } else {
-            is_prompt.then_some(Urgency::Blocked)?
+            is_prompt.then_some(FlushReason::Blocked)?
         };
         Some((window.requests.front()?.wal_end, urgency))
     }
@@ -95,10 +95,10 @@ mod tests {
     #[test]
     fn a_producer_with_one_request_in_flight_has_a_backlog_if_its_batches_cannot_grow() {
         for (batch_bytes_max, records, expected) in [
-            (16_000, 16, Urgency::Backlog),
-            (100, 1, Urgency::Backlog),
-            (2_000, 2, Urgency::Blocked),
-            (200_000, 200, Urgency::Blocked),
+            (16_000, 16, FlushReason::Backlog),
+            (100, 1, FlushReason::Backlog),
+            (2_000, 2, FlushReason::Blocked),
+            (200_000, 200, FlushReason::Blocked),
         ] {
             let produces = ProducesInFlight::default();
             let request =

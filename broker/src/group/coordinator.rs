@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::backing::{Backing, BrokerBacking, Write, partition_of};
 use super::classic::{ClassicGroup, Effects, Now, State, Timing};
-use super::consumer::{Context, Timing};
+use super::consumer::{self, Context};
 use super::load::Loading;
 use super::metrics::{ConsumerCounts, GroupMetrics};
 use super::ownership::{LoadedPartitions, follow_owners};
@@ -170,7 +170,7 @@ impl Inner {
 
     /// What the state machine of the consumer protocol needs for one call.
     pub fn context(&self, group_id: &str, now: Now) -> Context {
-        let timing = Timing::new(&self.config, &self.backing.group_configs(group_id));
+        let timing = consumer::Timing::new(&self.config, &self.backing.group_configs(group_id));
         Context { now, topics: self.backing.topics(), timing }
     }
 

@@ -12,7 +12,7 @@ use super::wal_entry::WalEntry;
 use super::{AppendError, Appended, Origin, Partition, ProducerEpoch, Refusal};
 use crate::metadata::config::TimestampType;
 use crate::safeguard::Safeguard;
-use crate::storage::{KnownCrc, Urgency, WalRecord};
+use crate::storage::{FlushReason, KnownCrc, WalRecord};
 
 /// Batches that have passed the checks that need no lock.
 pub struct Validated {
@@ -159,7 +159,7 @@ impl Partition {
     }
 
     /// Writes the batches below this offset to the WAL early.
-    pub(crate) fn expedite_to(&self, end: i64, urgency: Urgency) {
+    pub(crate) fn expedite_to(&self, end: i64, urgency: FlushReason) {
         let state = self.state.lock();
         let mut queued =
             state.wal_sequences.iter().rev().take_while(|(next, _)| *next > state.high_watermark);

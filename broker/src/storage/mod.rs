@@ -22,8 +22,8 @@ pub(crate) use stores::attributes_of;
 pub use stores::{OpenWalStore, Stores, open_by_url};
 pub(crate) use wal::PutBudget;
 pub use wal::{
-    DiskFileSystem, DiskWalSettings, FencedBy, FencedWal, FileSystem, KnownCrc, Lease, LeaseError,
-    ObjectWalBounds, ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, StoreFailure, Urgency,
+    DiskFileSystem, DiskWalSettings, FencedBy, FencedWal, FileSystem, FlushReason, KnownCrc, Lease,
+    LeaseError, ObjectWalBounds, ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, StoreFailure,
     Wal, WalError, WalKind, WalOpenError, WalRecord, WriteGroup, abandon_disk_wal, check_disk_wal,
     collect_object_wal, collect_unused_wal, fence_object_wal,
 };

@@ -58,8 +58,8 @@ impl Owners {
             // A renewal that was in flight must not undo the release, and an earlier process must not displace
             // a running one. After the lease, either claim comes from a journal that was restored from a backup.
             let is_outdated = owner.claim.is_released || owner.claim.supersedes(claim);
-            let renews = claim.tenure == owner.claim.tenure && (!is_outdated || now_ms >= owner.expires_ms());
-            if !renews && claim.tenure.generation <= owner.claim.tenure.generation {
+            let renews = claim.term == owner.claim.term && (!is_outdated || now_ms >= owner.expires_ms());
+            if !renews && claim.term.generation <= owner.claim.term.generation {
                 return false;
             }
         }
@@ -105,7 +105,7 @@ impl Owners {
 pub fn agreed_owners(mut reports: Vec<FamilyOwner>) -> Vec<FamilyOwner> {
     reports.sort_by_cached_key(|report| {
         let FamilyOwner { claim, silent_ms } = report;
-        let rank = Reverse((claim.tenure, claim.is_released, report.is_running(), claim.process.clone()));
+        let rank = Reverse((claim.term, claim.is_released, report.is_running(), claim.process.clone()));
         (claim.source_cluster_id.clone(), claim.family.clone(), rank, *silent_ms)
     });
     reports.dedup_by(|other, kept| other.claim.is_for_same_family(&kept.claim));
@@ -114,13 +114,13 @@ pub fn agreed_owners(mut reports: Vec<FamilyOwner>) -> Vec<FamilyOwner> {
 
 #[cfg(test)]
 mod tests {
-    use towpath_wire::private::{FamilyTenure, ServiceProcess};
+    use towpath_wire::private::{FamilyTerm, ServiceProcess};
     use uuid::Uuid;
 
     use super::*;
 
     #[test]
-    fn an_earlier_process_of_the_same_tenure_waits_for_the_lease() {
+    fn an_earlier_process_of_the_same_term_waits_for_the_lease() {
         let claim = |journal_index: u64| FamilyClaim {
             process: Some(ServiceProcess { journal_index, instance: journal_index.to_string() }),
             lease_ms: 30,
@@ -145,13 +145,13 @@ mod tests {
     #[test]
     fn brokers_agree_on_one_owner_that_only_a_later_generation_replaces() {
         let claim = |generation, id| FamilyClaim {
-            tenure: FamilyTenure { generation, id: Uuid::from_u128(id) },
+            term: FamilyTerm { generation, id: Uuid::from_u128(id) },
             lease_ms: 30,
             ..FamilyClaim::default()
         };
         let agreed = |one: &Owners, two: &Owners, now_ms| {
             let owners = agreed_owners([one.report(None, now_ms), two.report(None, now_ms)].concat());
-            Vec::from_iter(owners.iter().map(|owner| (owner.claim.tenure.id.as_u128(), owner.is_running())))
+            Vec::from_iter(owners.iter().map(|owner| (owner.claim.term.id.as_u128(), owner.is_running())))
         };
         let (mut one, mut two) = (Owners::default(), Owners::default());
         // Two services link at the same time, and reach the brokers in opposite orders.

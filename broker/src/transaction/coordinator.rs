@@ -29,7 +29,7 @@ use crate::handover::Handover;
 use crate::metadata::entry::TopicCreated;
 use crate::metadata::{self, Metadata};
 use crate::partition::{Partition, Partitions};
-use crate::storage::Urgency;
+use crate::storage::FlushReason;
 
 /// The coordinator's topic, named as in Apache Kafka.
 pub const STATE_TOPIC: &str = "__transaction_state";
@@ -323,7 +323,7 @@ impl Inner {
     pub async fn durable(&self, shard: &Shard, entry: &Mutex<Entry>) -> Result<(), ResponseError> {
         let written_to = entry.lock().written_to;
         // A completed state is written without urgency, because usually no request waits for it.
-        shard.log.expedite_to(written_to, Urgency::Transaction);
+        shard.log.expedite_to(written_to, FlushReason::Transaction);
         match timeout(WRITE_TIMEOUT, shard.log.durable_to(written_to)).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(ResponseError::CoordinatorNotAvailable),

@@ -21,7 +21,7 @@ use super::Zones;
 use super::inbox::{Delivery, Finished};
 use super::message::{self, Blob, Request};
 use super::staging::{self, Head};
-use crate::storage::{PutBudget, Urgency};
+use crate::storage::{FlushReason, PutBudget};
 
 /// An object takes no further request once it has this size.
 const OBJECT_BYTES: usize = 16 << 20;
@@ -45,7 +45,7 @@ struct Waiting {
     broken: CancellationToken,
     breaker: DropGuard,
     response: oneshot::Sender<Blob>,
-    urgency: Option<Urgency>,
+    urgency: Option<FlushReason>,
     _room: OwnedSemaphorePermit,
 }
 

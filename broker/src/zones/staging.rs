@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::message::Sender;
 use crate::request::produce::ProduceData;
-use crate::storage::Urgency;
+use crate::storage::FlushReason;
 
 pub(crate) const FOLDER: &str = "staging";
 
@@ -25,7 +25,7 @@ pub(crate) struct Head {
     /// Its byte ranges are adjacent, and cover the records that follow the head.
     pub data: ProduceData,
     /// Only the front sees all requests of the connection, and so knows whether the producer is blocked.
-    pub urgency: Option<Urgency>,
+    pub urgency: Option<FlushReason>,
 }
 
 pub(crate) fn key(object: Uuid) -> String {

@@ -20,14 +20,14 @@ pub(crate) struct Advanced {
     pub buckets: Vec<usize>,
 }
 
-type Poll = SharedFuture<BoxFuture<'static, Option<Arc<Advanced>>>>;
+type SharedPoll = SharedFuture<BoxFuture<'static, Option<Arc<Advanced>>>>;
 
 /// The polls in progress, by owner and count.
 #[derive(Default)]
-pub(super) struct Watches(Mutex<BTreeMap<(i32, u64), Poll>>);
+pub(super) struct Watches(Mutex<BTreeMap<(i32, u64), SharedPoll>>);
 
 /// What has advanced on `owner` since its count was `after`; `None` if the owner does not respond.
-pub(crate) fn poll(zones: &Arc<Zones>, owner: i32, after: u64) -> Poll {
+pub(crate) fn poll(zones: &Arc<Zones>, owner: i32, after: u64) -> SharedPoll {
     let mut polls = zones.watches.0.lock();
     let poll = polls.entry((owner, after)).or_insert_with(|| {
         let zones = zones.clone();

@@ -35,21 +35,21 @@ const BACKLOG_MAX: u64 = 100;
 /// A thread that counts the records which it has written. It stops when it is dropped.
 struct Worker {
     thread: Option<JoinHandle<Result<()>>>,
-    shared: Arc<Shared>,
+    shared: Arc<WorkerState>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct WorkerState {
     stop: CancellationToken,
     written: AtomicU64,
 }
 
 impl Worker {
     fn start(
-        work: impl FnOnce(&ClientConfig, &Shared) -> Result<()> + Send + 'static,
+        work: impl FnOnce(&ClientConfig, &WorkerState) -> Result<()> + Send + 'static,
         connection: ClientConfig,
     ) -> Result<Worker> {
-        let shared = Arc::<Shared>::default();
+        let shared = Arc::<WorkerState>::default();
         let own = shared.clone();
         let thread = std::thread::Builder::new().spawn(move || work(&connection, &own))?;
         Ok(Worker { thread: Some(thread), shared })
@@ -104,7 +104,7 @@ pub async fn run(stage: &Stage, service: &LinkingService) -> Result<Vec<String>>
     let mut on_target = Worker::start(write_receipts, connection(Side::Target)?)?;
     let cashiers = [on_source.shared.clone(), on_target.shared.clone()];
     let mut payer = Worker::start(
-        move |config: &ClientConfig, shared: &Shared| write_payments(config, shared, &cashiers),
+        move |config: &ClientConfig, shared: &WorkerState| write_payments(config, shared, &cashiers),
         connection(Side::Target)?,
     )?;
     on_source.await_progress().await?;
@@ -135,7 +135,11 @@ pub async fn run(stage: &Stage, service: &LinkingService) -> Result<Vec<String>>
     Ok(steps)
 }
 
-fn write_payments(connection: &ClientConfig, shared: &Shared, cashiers: &[Arc<Shared>]) -> Result<()> {
+fn write_payments(
+    connection: &ClientConfig,
+    shared: &WorkerState,
+    cashiers: &[Arc<WorkerState>],
+) -> Result<()> {
     let producer: BaseProducer = connection.clone().set("enable.idempotence", "true").create()?;
     while !shared.stop.is_cancelled() {
         let receipts: u64 = cashiers.iter().map(|cashier| cashier.written.load(Ordering::Relaxed)).sum();
@@ -162,7 +166,7 @@ fn consumer_config(connection: &ClientConfig) -> ClientConfig {
 }
 
 /// A consume-transform-produce loop, which ends at its first error.
-fn write_receipts(connection: &ClientConfig, shared: &Shared) -> Result<()> {
+fn write_receipts(connection: &ClientConfig, shared: &WorkerState) -> Result<()> {
     let consumer: BaseConsumer = consumer_config(connection).create()?;
     let producer: BaseProducer = connection.clone().set("transactional.id", GROUP).create()?;
     producer.init_transactions(WAIT_MAX)?;

@@ -43,11 +43,11 @@ const CODECS: [&str; 3] = ["lz4", "zstd", "gzip"];
 
 /// Producers at work.
 pub struct Production {
-    shared: Arc<Shared>,
+    shared: Arc<ProducerState>,
     thread: Option<JoinHandle<Result<()>>>,
 }
 
-struct Shared {
+struct ProducerState {
     ledger: Arc<Mutex<Ledger>>,
     stop: AtomicBool,
     failed: AtomicU64,
@@ -68,7 +68,7 @@ impl Production {
         ledger: Arc<Mutex<Ledger>>,
         env: Env,
     ) -> Result<Production> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProducerState {
             ledger,
             stop: AtomicBool::new(false),
             failed: AtomicU64::new(0),
@@ -171,11 +171,15 @@ pub fn number_in(value: &[u8]) -> Option<u64> {
 }
 
 /// One for each topic.
-fn producers(connection: &ClientConfig, shared: &Arc<Shared>) -> Result<Vec<ThreadedProducer<Acks>>> {
+fn producers(connection: &ClientConfig, shared: &Arc<ProducerState>) -> Result<Vec<ThreadedProducer<Acks>>> {
     CODECS.iter().map(|codec| producer(connection, codec, shared)).collect()
 }
 
-fn producer(connection: &ClientConfig, codec: &str, shared: &Arc<Shared>) -> Result<ThreadedProducer<Acks>> {
+fn producer(
+    connection: &ClientConfig,
+    codec: &str,
+    shared: &Arc<ProducerState>,
+) -> Result<ThreadedProducer<Acks>> {
     let mut config = connection.clone();
     config.set("client.id", format!("towpath-demo-shop-{codec}"));
     config.set("enable.idempotence", "true").set("acks", "all").set("compression.codec", codec);
@@ -186,7 +190,7 @@ fn producer(connection: &ClientConfig, codec: &str, shared: &Arc<Shared>) -> Res
 
 /// Records acknowledgements in the ledger.
 struct Acks {
-    shared: Arc<Shared>,
+    shared: Arc<ProducerState>,
 }
 
 impl ClientContext for Acks {
@@ -227,7 +231,7 @@ impl ProducerContext for Acks {
 /// The producers' thread.
 struct Shop {
     producers: Vec<ThreadedProducer<Acks>>,
-    shared: Arc<Shared>,
+    shared: Arc<ProducerState>,
     events: Workload,
     env: Env,
 }

@@ -24,13 +24,13 @@ const RESTING_CHECK_MAX: Duration = Duration::from_secs(5);
 
 /// What a periodic loop does. That decides how far its interval may be stretched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Poll {
+pub enum PollKind {
     /// Sends requests. A quiet family waits for its turn.
     Cluster,
     /// Reads only the service's memory. During a rest, news comes from the polls of the clusters, so the loop runs
     /// at their interval.
     Memory,
-    /// As [`Poll::Memory`], but never waits for a turn. For results that change without news of the family.
+    /// As [`PollKind::Memory`], but never waits for a turn. For results that change without news of the family.
     Sample,
 }
 
@@ -164,7 +164,7 @@ impl FamilySchedule {
     }
 
     /// Waits until a loop with this `interval` is due.
-    pub async fn next(&self, poll: Poll, interval: Duration) {
+    pub async fn next(&self, poll: PollKind, interval: Duration) {
         let mut earliest = Duration::MAX;
         loop {
             // Created before the state is read, so that no change is missed.
@@ -196,14 +196,14 @@ impl FamilySchedule {
 }
 
 /// When a loop runs next. Loops wake on multiples of their interval, so that their requests can be batched.
-fn due(poll: Poll, interval: Duration, activity: Activity, check: Duration, now: Duration) -> Duration {
+fn due(poll: PollKind, interval: Duration, activity: Activity, check: Duration, now: Duration) -> Duration {
     if let Activity::Quiet { turn, stretch } = activity
-        && poll != Poll::Sample
+        && poll != PollKind::Sample
         && interval < check * stretch
     {
         return next_turn(now, check, stretch, turn);
     }
-    let follows_polls = poll != Poll::Cluster && activity != Activity::Active;
+    let follows_polls = poll != PollKind::Cluster && activity != Activity::Active;
     let interval = if follows_polls { interval.max(check.min(RESTING_CHECK_MAX)) } else { interval };
     next_turn(now, interval.max(Duration::from_millis(1)), 1, 0)
 }
@@ -242,7 +242,7 @@ mod tests {
     fn a_rest_delays_only_the_loops_without_requests_and_a_turn_only_those_that_need_news() {
         let second = Duration::from_secs(1);
         let due_s = |activity| {
-            [Poll::Cluster, Poll::Memory, Poll::Sample]
+            [PollKind::Cluster, PollKind::Memory, PollKind::Sample]
                 .map(|poll| due(poll, second, activity, 5 * second, 61 * second).as_secs())
         };
         assert_eq!(due_s(Activity::Active), [62, 62, 62]);

@@ -25,7 +25,7 @@ pub fn watch_time(plan: &Plan) -> Duration {
 /// What the polls of a group have shown. All times are on the monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub struct MemberlessCommits {
-    latest: Option<Poll>,
+    latest: Option<CommitPoll>,
     /// When the first poll was made, if it found no member.
     watched_since: Option<Duration>,
     /// Since when no poll has found a member or an advance.
@@ -60,7 +60,7 @@ impl GroupCommits {
 
 /// One description of a group, with its committed offsets.
 #[derive(Clone, Copy, Debug)]
-pub struct Poll {
+pub struct CommitPoll {
     /// When the first request was sent.
     pub requested: Duration,
     /// When the last response arrived.
@@ -90,7 +90,7 @@ pub enum Commits {
 impl MemberlessCommits {
     /// Adds a poll. A poll that overlaps the previous one is ignored, because its offsets may be the older
     /// ones.
-    pub fn record(&mut self, mut poll: Poll) {
+    pub fn record(&mut self, mut poll: CommitPoll) {
         // Kafka omits the offsets of topics that the service may not describe. Their return is not a commit.
         if poll.offsets_sum == 0 {
             poll.offsets_sum = self.latest.map_or(0, |latest| latest.offsets_sum);
@@ -163,9 +163,9 @@ mod tests {
     const WATCH: Duration = Duration::from_secs(5);
     const MEMBERS: i128 = -1;
 
-    fn poll(second: u64, offsets_sum: i128) -> Poll {
+    fn poll(second: u64, offsets_sum: i128) -> CommitPoll {
         let at = Duration::from_secs(second);
-        Poll { requested: at, received: at, has_members: offsets_sum == MEMBERS, offsets_sum }
+        CommitPoll { requested: at, received: at, has_members: offsets_sum == MEMBERS, offsets_sum }
     }
 
     fn after(polls: &[(u64, i128)]) -> Commits {
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn overlapping_polls_do_not_count_one_commit_twice() {
         let mut commits = MemberlessCommits::default();
-        let slow = Poll { requested: Duration::from_secs(1), ..poll(3, 10) };
+        let slow = CommitPoll { requested: Duration::from_secs(1), ..poll(3, 10) };
         [poll(0, 10), poll(2, 20), slow, poll(4, 20)].into_iter().for_each(|poll| commits.record(poll));
         assert_eq!(commits.evaluate(WATCH), Commits::Undecided);
     }

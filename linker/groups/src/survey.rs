@@ -25,7 +25,7 @@ use towpath_wire::client::admin::{
 use towpath_wire::client::{Client, ClientError, To};
 
 use crate::lost_marker::without_marker;
-use crate::memberless::{Commits, MemberlessCommits, Poll};
+use crate::memberless::{CommitPoll, Commits, MemberlessCommits};
 use crate::positions::Committed;
 
 /// Groups in one request: the response has an offset for each partition of each group.
@@ -157,7 +157,7 @@ impl GroupSurvey {
             let described = describe_groups(client, &names).await?;
             let mut committed = offset_fetch_groups(client, &names).await?;
             committed.extend(Box::pin(share_group_offsets(client, &share_groups)).await);
-            let poll = Poll { requested, received: env.elapsed(), has_members: false, offsets_sum: 0 };
+            let poll = CommitPoll { requested, received: env.elapsed(), has_members: false, offsets_sum: 0 };
             for listing in listings {
                 let name = &listing.group;
                 if let (Some(group), Some(committed)) = (groups.get_mut(name), committed.remove(name)) {
@@ -307,7 +307,7 @@ impl SurveyedGroup {
         listing: &GroupListing,
         description: Option<&GroupDescription>,
         committed: Result<Committed, ClientError>,
-        poll: Poll,
+        poll: CommitPoll,
     ) {
         let committed = match committed {
             Ok(committed) => without_marker(committed),
@@ -346,7 +346,7 @@ impl SurveyedGroup {
             let used = self.topics.entry(topic.clone()).or_default();
             used.has_members = subscribed.contains(topic);
             let offsets_sum = sums.get(topic).copied().unwrap_or(0);
-            used.commits.record(Poll { has_members: used.has_members, offsets_sum, ..poll });
+            used.commits.record(CommitPoll { has_members: used.has_members, offsets_sum, ..poll });
         }
     }
 
@@ -416,8 +416,12 @@ mod tests {
         let offset = CommittedOffset { offset: 7, leader_epoch: -1, metadata: None };
         let committed = committed.iter().map(|topic| (TopicPartition::new(*topic, 0), offset.clone()));
         let listing = GroupListing { group: "g".into(), protocol_type, state, group_type: String::new() };
-        let poll =
-            Poll { requested: Duration::ZERO, received: Duration::ZERO, has_members: false, offsets_sum: 0 };
+        let poll = CommitPoll {
+            requested: Duration::ZERO,
+            received: Duration::ZERO,
+            has_members: false,
+            offsets_sum: 0,
+        };
         let mut group = SurveyedGroup::default();
         group.update(&listing, description.as_ref(), Ok(committed.collect()), poll);
         group

@@ -1,11 +1,11 @@
 //! Keeps a family with one linking service, among services that have separate journals.
 //!
-//! `link` journals a tenure, so a restarted service and a standby have the same one. The service claims it on
+//! `link` journals a term, so a restarted service and a standby have the same one. The service claims it on
 //! the bundled broker before the family starts, and renews the claim with each topic check. Only a `link`
-//! begins a later tenure, and only after the owner has released the family or fallen silent. A Kafka cluster
+//! begins a later term, and only after the owner has released the family or fallen silent. A Kafka cluster
 //! records no claims on families. There, a link claims its [`topics`].
 //!
-//! Services on copies of one store have the same tenure, and each would write every record back. The broker
+//! Services on copies of one store have the same term, and each would write every record back. The broker
 //! therefore keeps the claim of the later process, whose journal is longer. The other one stops the family, or
 //! does not start it.
 
@@ -27,7 +27,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_plans::Side;
 use towpath_plans::model::format_rounded;
 use towpath_wire::private::{
-    FamilyClaim, FamilyOwner, FamilyTenure, ServiceProcess, TOPIC_USE, TopicUseRequest,
+    FamilyClaim, FamilyOwner, FamilyTerm, ServiceProcess, TOPIC_USE, TopicUseRequest,
 };
 
 use crate::family::Families;
@@ -66,28 +66,27 @@ async fn exchange(
     }
 }
 
-/// The tenure under which a plan would be linked, with a warning if it replaces a lost service.
+/// The term under which a plan would be linked, with a warning if it replaces a lost service.
 ///
 /// # Errors
 /// Another service runs the family, or the target does not respond.
-pub(crate) async fn next_tenure(
+pub(crate) async fn next_term(
     journal: &Journal,
     family: &str,
     source: &Cluster,
     target: &Cluster,
-) -> Result<(FamilyTenure, Option<String>), LinkerError> {
+) -> Result<(FamilyTerm, Option<String>), LinkerError> {
     let mut owners = exchange(target, Vec::new(), Some(family)).await?.into_iter();
     let owner = owners.find(|it| it.claim.family == family && it.claim.source_cluster_id == source.id);
-    let own =
-        journal.with(|it| it.families.get(family).map(|record| (record.linked.tenure, record.is_over())));
+    let own = journal.with(|it| it.families.get(family).map(|record| (record.linked.term, record.is_over())));
     let after =
-        |last: FamilyTenure| FamilyTenure { generation: last.generation + 1, id: target.client.env().uuid() };
-    let other = owner.filter(|owner| own.is_none_or(|(own, _)| owner.claim.tenure.excludes(own)));
+        |last: FamilyTerm| FamilyTerm { generation: last.generation + 1, id: target.client.env().uuid() };
+    let other = owner.filter(|owner| own.is_none_or(|(own, _)| owner.claim.term.excludes(own)));
     let Some(other) = other else {
-        let (own, is_over) = own.unwrap_or((FamilyTenure::default(), true));
+        let (own, is_over) = own.unwrap_or((FamilyTerm::default(), true));
         return Ok((if is_over { after(own) } else { own }, None));
     };
-    let FamilyClaim { service, lease_ms, tenure, is_released, .. } = &other.claim;
+    let FamilyClaim { service, lease_ms, term, is_released, .. } = &other.claim;
     if other.is_running() {
         return Err(LinkerError::refused(
             format!("family {family} is owned by {service}"),
@@ -103,16 +102,16 @@ pub(crate) async fn next_tenure(
          known only to a service that runs on its store",
         format_rounded(other.silent_ms)
     );
-    Ok((after(*tenure), (!is_released).then_some(warning)))
+    Ok((after(*term), (!is_released).then_some(warning)))
 }
 
 /// The claim of another service that excludes this one.
 fn successor<'a>(own: &FamilyClaim, owners: &'a [FamilyOwner]) -> Option<&'a FamilyClaim> {
     let mut claims = owners.iter().map(|owner| &owner.claim);
-    claims.find(|claim| claim.is_for_same_family(own) && claim.tenure.excludes(own.tenure))
+    claims.find(|claim| claim.is_for_same_family(own) && claim.term.excludes(own.term))
 }
 
-/// The error if a later process runs the family under the tenure of `own`.
+/// The error if a later process runs the family under the term of `own`.
 fn check_no_later_process(own: &FamilyClaim, owners: &[FamilyOwner]) -> Result<(), LinkerError> {
     let later = owners
         .iter()
@@ -148,9 +147,9 @@ pub(crate) struct Claims {
     tasks: Tasks,
     /// See [`own_name`].
     name: String,
-    /// By family: the last tenure that another service has ended.
-    lost_tenures: Mutex<BTreeMap<String, FamilyTenure>>,
-    /// The families that a later process runs under this service's tenure.
+    /// By family: the last term that another service has ended.
+    lost_terms: Mutex<BTreeMap<String, FamilyTerm>>,
+    /// The families that a later process runs under this service's term.
     duplicated: Mutex<BTreeSet<String>>,
     /// A release reads the claims of all families, so the families that end together share one.
     releases: PerCluster<SharedQuery<()>>,
@@ -166,7 +165,7 @@ impl Claims {
             locks: shared.locks.clone(),
             tasks: shared.tasks.clone(),
             name: own_name(&shared.config),
-            lost_tenures: Mutex::default(),
+            lost_terms: Mutex::default(),
             duplicated: Mutex::default(),
             releases: PerCluster::default(),
         })
@@ -180,7 +179,7 @@ impl Claims {
         FamilyClaim {
             source_cluster_id: linked.source_cluster_id.clone(),
             family: linked.plan.family.clone(),
-            tenure: linked.tenure,
+            term: linked.term,
             service: self.name.clone(),
             client_id: target.config.client_id.to_string(),
             ignored_topics: linked.plan.ignored_topics.iter().cloned().collect(),
@@ -226,7 +225,7 @@ impl Claims {
 
     fn note_taken_over(&self, own: &FamilyClaim, other: &FamilyClaim) -> LinkerError {
         let error = taken_over(other);
-        if self.lost_tenures.lock().insert(own.family.clone(), own.tenure) != Some(own.tenure) {
+        if self.lost_terms.lock().insert(own.family.clone(), own.term) != Some(own.term) {
             tracing::warn!("{}", error.one_line());
         }
         error
@@ -234,23 +233,23 @@ impl Claims {
 
     /// Whether the target has reported that another service owns the family now.
     pub(crate) fn is_taken_over(&self, family: &str) -> bool {
-        self.has_lost_tenure(family) || self.duplicated.lock().contains(family)
+        self.has_lost_term(family) || self.duplicated.lock().contains(family)
     }
 
-    /// Whether only a new `link` can bring the family back. A service on a restored store keeps its tenure, and
+    /// Whether only a new `link` can bring the family back. A service on a restored store keeps its term, and
     /// starts the family when the lease of the lost process has ended.
-    pub(crate) fn has_lost_tenure(&self, family: &str) -> bool {
-        let lost = self.lost_tenures.lock().get(family).copied();
-        self.families.record_of(family).is_ok_and(|record| lost == Some(record.linked.tenure))
+    pub(crate) fn has_lost_term(&self, family: &str) -> bool {
+        let lost = self.lost_terms.lock().get(family).copied();
+        self.families.record_of(family).is_ok_and(|record| lost == Some(record.linked.term))
     }
 
     /// Lets another service link a cancelled family without waiting for the lease.
     pub(crate) async fn release_claim(&self, family: &str, target: &Cluster) {
         let Ok(record) = self.families.record_of(family) else { return };
-        self.release_tenure(&record.linked, target).await;
+        self.release_term(&record.linked, target).await;
     }
 
-    async fn release_tenure(&self, linked: &Linked, target: &Cluster) {
+    async fn release_term(&self, linked: &Linked, target: &Cluster) {
         Box::pin(self.release_topics(target)).await;
         let family = linked.plan.family.as_str();
         let claim = FamilyClaim { is_released: true, ..self.claim_of(linked, target) };
@@ -260,7 +259,7 @@ impl Claims {
     }
 
     /// As [`Claims::release_claim`], for a family that was not running. Its target may hang, so this runs in
-    /// the background. It releases only the tenure of `linked`, because the family may be linked again
+    /// the background. It releases only the term of `linked`, because the family may be linked again
     /// meanwhile.
     pub(crate) fn release_claim_later(self: &Arc<Self>, linked: Linked) {
         let is_taken_over = self.is_taken_over(&linked.plan.family);
@@ -275,7 +274,7 @@ impl Claims {
                         // The other service may have claimed only some of the topics.
                         Box::pin(claims.release_topics(&target)).await;
                     } else {
-                        claims.release_tenure(&linked, &target).await;
+                        claims.release_term(&linked, &target).await;
                     }
                 }
             });
@@ -338,9 +337,9 @@ impl Claims {
         }
         for own in claims {
             let owners = by_family.remove(&own.family).unwrap_or_default();
-            // The later tenure is this service's own if the family was linked again meanwhile.
+            // The later term is this service's own if the family was linked again meanwhile.
             if let Some(other) = successor(&own, &owners)
-                && self.families.record_of(&own.family)?.linked.tenure == own.tenure
+                && self.families.record_of(&own.family)?.linked.term == own.term
             {
                 let (claims, why) = (self.clone(), self.note_taken_over(&own, other).to_string());
                 if self.families.get(&own.family).is_ok() {

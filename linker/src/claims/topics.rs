@@ -9,10 +9,10 @@ use tokio::time::timeout;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::shared_query::Sharing;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::state::{FamilyRecord, Linked, tenure_name};
+use towpath_linker_base::state::{FamilyRecord, Linked, term_name};
 use towpath_plans::gates::shell_word;
 use towpath_plans::model::TopicSelector;
-use towpath_plans::topic_claims::{CLAIMS_GROUP, Owner, TopicUse, maintained};
+use towpath_plans::topic_claims::{CLAIMS_GROUP, Claimant, TopicUse, maintained};
 use towpath_plans::transition::LinkState;
 use towpath_wire::client::ClientError;
 use towpath_wire::private::MIRROR_APPEND;
@@ -26,11 +26,11 @@ const TOPIC_CHECKS_PER_READ: u32 = 6;
 
 impl Claims {
     pub(crate) fn topic_claims(&self, linked: &Linked) -> TopicClaims {
-        let own = Owner {
+        let own = Claimant {
             source_cluster_id: linked.source_cluster_id.clone(),
             family: linked.plan.family.clone(),
             service: self.name.clone(),
-            tenure: tenure_name(linked.tenure),
+            term: term_name(linked.term),
         };
         TopicClaims::new(own, self.journal.clone())
     }
@@ -47,10 +47,10 @@ impl Claims {
         let record = self.families.record_of(family)?;
         let found = timeout(RESPONSE_MAX, self.rival_of(&record, target)).await;
         let Ok(Ok(Some((topic, rival)))) = found else {
-            self.lost_tenures.lock().remove(family);
+            self.lost_terms.lock().remove(family);
             return Ok(());
         };
-        self.lost_tenures.lock().insert(family.to_owned(), record.linked.tenure);
+        self.lost_terms.lock().insert(family.to_owned(), record.linked.term);
         Err(LinkerError::refused(
             format!("topic {topic} on the target was claimed by another link, that of {rival}"),
             format!(
@@ -65,7 +65,7 @@ impl Claims {
         &self,
         record: &FamilyRecord,
         target: &Cluster,
-    ) -> Result<Option<(String, Owner)>, ClientError> {
+    ) -> Result<Option<(String, Claimant)>, ClientError> {
         let linked = &record.linked;
         let is_new = record.link.state == LinkState::Created;
         let mut topics = BTreeSet::from_iter(record.topics.keys().cloned());
@@ -198,7 +198,7 @@ impl Claims {
         commit_claims(&target.client, CLAIMS_GROUP, &commits).await
     }
 
-    fn use_of(&self, topic: &str, owner: &Owner) -> TopicUse {
+    fn use_of(&self, topic: &str, owner: &Claimant) -> TopicUse {
         self.journal.with(|recorded| recorded.use_of(topic, owner))
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use towpath_api::{ClusterAnswer, Clusters, ClustersQuery};
 use towpath_wire::client::Client;
 
-use super::Shared;
+use super::HandlerState;
 use crate::service::Service;
 
 /// How long one answer may take. With two attempts and the delay before the command asks, a person learns
@@ -20,7 +20,10 @@ const ANSWER_MAX: Duration = Duration::from_millis(600);
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 
 /// Asks both sides of one family, the clusters that are named, or all of the service's file.
-pub async fn answering(State(shared): State<Shared>, Query(query): Query<ClustersQuery>) -> Json<Clusters> {
+pub async fn answering(
+    State(shared): State<HandlerState>,
+    Query(query): Query<ClustersQuery>,
+) -> Json<Clusters> {
     let service = &shared.service;
     let sides = query.family.and_then(|family| {
         let plan =

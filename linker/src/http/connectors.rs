@@ -7,7 +7,7 @@ use towpath_api::{ConnectorsBody, ConnectorsSeen};
 use towpath_plans::gates::GatedCommand;
 use towpath_plans::transition::MoveKind;
 
-use super::Shared;
+use super::HandlerState;
 use super::body::{Object, check_accepted};
 use super::families::{Accepted, accepted, running};
 use super::guard::Caller;
@@ -17,7 +17,7 @@ type Body = Result<Json<Object<ConnectorsBody>>, JsonRejection>;
 
 /// `GET /v1/families/{family}/connectors`.
 pub async fn list(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<ConnectorsSeen>, Refusal> {
     let connectors = running(&shared, &family)?.connectors.list().await;
@@ -26,7 +26,7 @@ pub async fn list(
 
 /// `POST /v1/families/{family}/connectors/cutover`.
 pub async fn cutover(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     Extension(caller): Extension<Caller>,
     body: Body,
@@ -36,7 +36,7 @@ pub async fn cutover(
 
 /// `POST /v1/families/{family}/connectors/rollback`.
 pub async fn rollback(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     Extension(caller): Extension<Caller>,
     body: Body,
@@ -44,7 +44,7 @@ pub async fn rollback(
     moved(MoveKind::Rollback, &shared, &family, &caller, body).await
 }
 
-async fn moved(verb: MoveKind, shared: &Shared, family: &str, caller: &Caller, body: Body) -> Accepted {
+async fn moved(verb: MoveKind, shared: &HandlerState, family: &str, caller: &Caller, body: Body) -> Accepted {
     let Json(Object(body)) = body?;
     running(shared, family)?;
     check_accepted(Some(GatedCommand::Connectors), &body.accept)?;

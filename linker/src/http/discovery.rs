@@ -6,11 +6,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use towpath_api::DiscoveryQuery;
 
-use super::Shared;
+use super::HandlerState;
 use super::problem::Refusal;
 
 pub async fn latest(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(cluster): Path<String>,
     Query(query): Query<DiscoveryQuery>,
 ) -> Result<Response, Refusal> {

@@ -16,7 +16,7 @@ use towpath_api::{OperationState, OperationView};
 use towpath_linker_base::operation::{Operation, STEPS_KEPT_MAX};
 
 use super::problem::Refusal;
-use super::{Shared, operations};
+use super::{HandlerState, operations};
 
 /// A blank line is sent this often, so that a lost connection is noticed.
 const ALIVE_EVERY: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ const UNSENT_STEPS_MAX: u64 = STEPS_KEPT_MAX as u64 / 4;
 const FEW_STEPS: u64 = 100;
 
 /// Follows the operation.
-pub async fn follow(State(shared): State<Shared>, Path(id): Path<String>) -> Result<Response, Refusal> {
+pub async fn follow(State(shared): State<HandlerState>, Path(id): Path<String>) -> Result<Response, Refusal> {
     let operation = operations::find(&shared, &id)?;
     let permit = shared.limiter.stream()?;
     let events = Events {

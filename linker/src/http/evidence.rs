@@ -10,11 +10,11 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::{BundleStream, entry_lines};
 use towpath_plans::evidence::ChainError;
 
-use super::Shared;
+use super::HandlerState;
 use super::families::unknown;
 use super::problem::Refusal;
 
-async fn read(shared: &Shared, family: &str) -> Result<BundleStream, Refusal> {
+async fn read(shared: &HandlerState, family: &str) -> Result<BundleStream, Refusal> {
     let bundle = shared
         .service
         .stream_evidence_bundle(family)
@@ -29,7 +29,10 @@ async fn read(shared: &Shared, family: &str) -> Result<BundleStream, Refusal> {
 }
 
 /// `GET /v1/families/{family}/evidence`: the present chain, as [`towpath_api::EvidenceLines`].
-pub async fn lines(State(shared): State<Shared>, Path(family): Path<String>) -> Result<Response, Refusal> {
+pub async fn lines(
+    State(shared): State<HandlerState>,
+    Path(family): Path<String>,
+) -> Result<Response, Refusal> {
     let lines = entry_lines(read(&shared, &family).await?).enumerate().map(|(index, line)| {
         let separator = if index == 0 { "" } else { "," };
         line.map(|line| format!("{separator}{}", Value::String(line)))
@@ -40,7 +43,10 @@ pub async fn lines(State(shared): State<Shared>, Path(family): Path<String>) -> 
 }
 
 /// `GET /v1/families/{family}/evidence/bundle`: one file for `towpath evidence verify`.
-pub async fn bundle(State(shared): State<Shared>, Path(family): Path<String>) -> Result<Response, Refusal> {
+pub async fn bundle(
+    State(shared): State<HandlerState>,
+    Path(family): Path<String>,
+) -> Result<Response, Refusal> {
     let bundle = read(&shared, &family).await?;
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -52,7 +58,10 @@ pub async fn bundle(State(shared): State<Shared>, Path(family): Path<String>) ->
 
 /// `GET /v1/families/{family}/evidence/report`: the bundle as a page that needs nothing else. Its signatures
 /// are not checked against a pinned key; `towpath evidence report --trust` does that.
-pub async fn report(State(shared): State<Shared>, Path(family): Path<String>) -> Result<Response, Refusal> {
+pub async fn report(
+    State(shared): State<HandlerState>,
+    Path(family): Path<String>,
+) -> Result<Response, Refusal> {
     let bundle = read(&shared, &family).await?;
     let page = (shared.report)(bundle).await?.map_err(|broken| {
         let sequence = broken.entry.unwrap_or_default();

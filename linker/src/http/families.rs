@@ -21,7 +21,7 @@ use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::TopicPartition;
 
-use super::Shared;
+use super::HandlerState;
 use super::body::{Object, check_scope};
 use super::guard::Caller;
 use super::problem::Refusal;
@@ -34,16 +34,19 @@ pub(super) type Accepted = Result<(StatusCode, Json<OperationView>), Refusal>;
 
 /// A verb's request on a known family, with its authenticated caller.
 pub struct CommandRequest {
-    shared: Shared,
+    shared: HandlerState,
     family: String,
     body: CommandBody,
     request: Request,
 }
 
-impl FromRequest<Shared> for CommandRequest {
+impl FromRequest<HandlerState> for CommandRequest {
     type Rejection = Response;
 
-    async fn from_request(asked: extract::Request, shared: &Shared) -> Result<CommandRequest, Response> {
+    async fn from_request(
+        asked: extract::Request,
+        shared: &HandlerState,
+    ) -> Result<CommandRequest, Response> {
         let (mut parts, body) = asked.into_parts();
         let family = Path::<String>::from_request_parts(&mut parts, shared).await;
         let Path(family) = family.map_err(IntoResponse::into_response)?;
@@ -64,12 +67,12 @@ impl FromRequest<Shared> for CommandRequest {
 }
 
 /// `GET /v1/status`.
-pub async fn all(State(shared): State<Shared>) -> Json<ServiceStatus> {
+pub async fn all(State(shared): State<HandlerState>) -> Json<ServiceStatus> {
     Json(crate::service::status(&shared.service))
 }
 
 /// `GET /v1/families`: the names that verbs take.
-pub async fn names(State(shared): State<Shared>) -> Json<Names> {
+pub async fn names(State(shared): State<HandlerState>) -> Json<Names> {
     let cluster = |name: &str, id: &str| LinkedCluster { name: name.to_owned(), cluster_id: id.to_owned() };
     let families = shared.service.journal().with(|recorded| {
         let names = recorded.families.iter().map(|(family, record)| FamilyNames {
@@ -92,7 +95,7 @@ pub async fn names(State(shared): State<Shared>) -> Json<Names> {
 
 /// `GET /v1/families/{family}/status`.
 pub async fn status(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<FamilyStatus>, Refusal> {
     /// Right after a start, groups would be shown without their offsets and holds. On a busy machine, the first poll
@@ -109,7 +112,7 @@ pub async fn status(
 
 /// `POST /v1/plans/check`: changes nothing.
 pub async fn check(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     body: Result<Json<LinkBody>, JsonRejection>,
 ) -> Result<Json<PlanChecked>, Refusal> {
     let Json(body) = body?;
@@ -126,7 +129,7 @@ pub async fn check(
 
 /// `POST /v1/links`.
 pub async fn link(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Extension(caller): Extension<Caller>,
     body: Result<Json<LinkBody>, JsonRejection>,
 ) -> Accepted {
@@ -137,7 +140,7 @@ pub async fn link(
 
 /// `POST /v1/families/{family}/migrate`.
 pub async fn migrate(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     Extension(caller): Extension<Caller>,
     body: Result<Json<Object<MigrateBody>>, JsonRejection>,
@@ -229,7 +232,7 @@ pub async fn diff(verb_request: CommandRequest) -> Accepted {
 
 /// `GET /v1/families/{family}/translate?topic&partition&offset&reverse`.
 pub async fn translate(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     query: Result<Query<TranslateQuery>, QueryRejection>,
 ) -> Result<Json<Translated>, Refusal> {
@@ -254,7 +257,7 @@ pub async fn translate(
 
 /// `GET /v1/families/{family}/fences`: what the journal says, and which fences the source has.
 pub async fn fences(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<Fences>, Refusal> {
     let running = running(&shared, &family)?;
@@ -287,7 +290,7 @@ async fn fence_of(running: &Running, mover: &Mover) -> FenceSeen {
 
 /// `GET /v1/families/{family}/strays`: what others wrote to the source directly.
 pub async fn strays(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<StraysSeen>, Refusal> {
     if let Some(watch) = shared.service.source_watches.for_direct_writes(&family)? {
@@ -307,7 +310,7 @@ pub async fn copy_strays(verb_request: CommandRequest) -> Accepted {
 
 /// `GET /v1/families/{family}/recovery`: also of a family that does not run, since a cluster is gone.
 pub async fn recovery(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<Recovery>, Refusal> {
     let recovery_sheets = shared.service.recovery_sheets(&family)?;
@@ -339,12 +342,12 @@ fn one_group(body: &CommandBody) -> Result<&str, Refusal> {
 }
 
 /// The running family, or 404 when no plan of this name is linked.
-pub fn running(shared: &Shared, family: &str) -> Result<Arc<Running>, Refusal> {
+pub fn running(shared: &HandlerState, family: &str) -> Result<Arc<Running>, Refusal> {
     shared.service.family(family).map_err(|error| unknown(shared, family, error))
 }
 
 /// 404 for a family that was never linked. For any other, the verb itself says what is wrong.
-pub(super) fn known(shared: &Shared, family: &str) -> Result<(), Refusal> {
+pub(super) fn known(shared: &HandlerState, family: &str) -> Result<(), Refusal> {
     match shared.service.was_linked(family) {
         true => Ok(()),
         false => running(shared, family).map(drop),
@@ -352,7 +355,7 @@ pub(super) fn known(shared: &Shared, family: &str) -> Result<(), Refusal> {
 }
 
 /// A refusal about a family that was never linked is a 404.
-pub fn unknown(shared: &Shared, family: &str, error: LinkerError) -> Refusal {
+pub fn unknown(shared: &HandlerState, family: &str, error: LinkerError) -> Refusal {
     match error {
         LinkerError::Refused { problem, fix, .. } if !shared.service.was_linked(family) => {
             Refusal::caller(StatusCode::NOT_FOUND, problem, fix)

@@ -5,13 +5,13 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use towpath_api::{Handbook, HandbookQuery, ProducerHandbook};
 
-use super::Shared;
+use super::HandlerState;
 use super::families::known;
 use super::problem::Refusal;
 
 /// `GET /v1/families/{family}/handbook/producers`.
 pub async fn producers(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<ProducerHandbook>, Refusal> {
     known(&shared, &family)?;
@@ -20,7 +20,7 @@ pub async fn producers(
 
 /// `GET /v1/families/{family}/handbook?group`.
 pub async fn facts(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     query: Result<Query<HandbookQuery>, QueryRejection>,
 ) -> Result<Json<Handbook>, Refusal> {

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use towpath_linker_base::state::tables::TableActivity;
 
-use super::Shared;
+use super::HandlerState;
 
 /// Clients use only the operations that a catalog lists.
 const ENDPOINTS: [&str; 6] = [
@@ -25,7 +25,7 @@ const ENDPOINTS: [&str; 6] = [
 /// Every request below `/iceberg/v1/`. Table names are unique in a service, so the client's `warehouse` is
 /// ignored.
 pub async fn serve(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     method: Method,
     Path(path): Path<String>,
     Query(query): Query<BTreeMap<String, String>>,
@@ -84,7 +84,7 @@ pub async fn serve(
     }
 }
 
-fn namespaces(shared: &Shared) -> BTreeMap<String, BTreeSet<String>> {
+fn namespaces(shared: &HandlerState) -> BTreeMap<String, BTreeSet<String>> {
     let (catalogs, mut namespaces) =
         (&shared.service.config().catalogs, BTreeMap::<String, BTreeSet<String>>::new());
     shared.service.journal().with(|recorded| {

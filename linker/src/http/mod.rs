@@ -64,7 +64,7 @@ pub type Console = Box<dyn FnOnce(Gateway) -> Router + Send>;
 
 /// What handlers share.
 #[derive(Clone)]
-struct Shared {
+struct HandlerState {
     service: Arc<Service>,
     /// Streams of events end when the service drains.
     stop: CancellationToken,
@@ -111,7 +111,10 @@ impl Api {
     /// The routes of the API without a listener, and without the console.
     pub fn into_router(self, service: Arc<Service>, stop: CancellationToken) -> Router {
         let worker_slots = workers::slots(service.config());
-        router(Shared { service, stop, limiter: self.limiter, worker_slots, report: self.report }, self.guard)
+        router(
+            HandlerState { service, stop, limiter: self.limiter, worker_slots, report: self.report },
+            self.guard,
+        )
     }
 
     /// Serves `service` on `socket` until `stop`; requests under way are answered, streams of events end.
@@ -119,7 +122,7 @@ impl Api {
         let Api { guard, limiter, server, is_active, report, console, .. } = self;
         is_active.set(1);
         let worker_slots = workers::slots(service.config());
-        let shared = Shared { service, stop: stop.clone(), limiter, worker_slots, report };
+        let shared = HandlerState { service, stop: stop.clone(), limiter, worker_slots, report };
         server.serve(socket, with_console(shared, guard, console), stop).await;
     }
 
@@ -146,7 +149,7 @@ impl Api {
                 Ok(service) = service => {
                     is_active.set(1);
                     let worker_slots = workers::slots(service.config());
-                    let shared = Shared { service, stop: stop.clone(), limiter, worker_slots, report };
+                    let shared = HandlerState { service, stop: stop.clone(), limiter, worker_slots, report };
                     *current.write() = with_console(shared, guard, console);
                 }
             }
@@ -157,7 +160,7 @@ impl Api {
 
 /// Middleware: a superseded service refuses every request about the present state, which it no longer knows.
 /// Its own operations can still be read.
-async fn superseded(State(shared): State<Shared>, request: Request, next: Next) -> Response {
+async fn superseded(State(shared): State<HandlerState>, request: Request, next: Next) -> Response {
     let path = request.uri().path();
     let about_now = path.starts_with("/v1/") && !path.starts_with("/v1/operations");
     match shared.service.journal().check_ownership() {
@@ -167,7 +170,7 @@ async fn superseded(State(shared): State<Shared>, request: Request, next: Next) 
 }
 
 /// The console has no route under `/v1`, so its session cookie never authenticates a request of the API.
-fn with_console(shared: Shared, guard: Arc<Guard>, console: Option<Console>) -> Router {
+fn with_console(shared: HandlerState, guard: Arc<Guard>, console: Option<Console>) -> Router {
     let api = router(shared.clone(), guard.clone());
     let Some(console) = console.filter(|_| shared.service.config().console.enabled) else { return api };
     let (service, limiter) = (shared.service.clone(), shared.limiter.clone());
@@ -177,14 +180,14 @@ fn with_console(shared: Shared, guard: Arc<Guard>, console: Option<Console>) -> 
         .fallback_service(api)
 }
 
-fn router(shared: Shared, guard: Arc<Guard>) -> Router {
+fn router(shared: HandlerState, guard: Arc<Guard>) -> Router {
     let limiter = shared.limiter.clone();
     for_known_caller(shared)
         .layer(from_fn_with_state(limiter, limits::limit_requests))
         .layer(from_fn_with_state(guard, guard::admit))
 }
 
-fn for_known_caller(shared: Shared) -> Router {
+fn for_known_caller(shared: HandlerState) -> Router {
     routes::all()
         .fallback(async || Refusal::unknown("this path", "see docs/reference/http-api.md"))
         .method_not_allowed_fallback(async || {

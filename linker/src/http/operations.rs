@@ -9,14 +9,14 @@ use towpath_api::{AbortBody, OperationState, OperationView, Operations, Operatio
 use towpath_linker_base::operation::Operation;
 use towpath_plans::evidence::Actor;
 
-use super::Shared;
+use super::HandlerState;
 use super::body::Object;
 use super::guard::Caller;
 use super::problem::Refusal;
 
 /// `GET /v1/operations?state`: oldest first.
 pub async fn list(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     query: Result<Query<OperationsQuery>, QueryRejection>,
 ) -> Result<Json<Operations>, Refusal> {
     let Query(query) = query.map_err(|refused| {
@@ -27,7 +27,7 @@ pub async fn list(
 
 /// `GET /v1/operations/{id}`.
 pub async fn one(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(id): Path<String>,
 ) -> Result<Json<OperationView>, Refusal> {
     Ok(Json(find(&shared, &id)?.view()))
@@ -35,7 +35,7 @@ pub async fn one(
 
 /// `POST /v1/operations/{id}/abort`.
 pub async fn abort(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     body: Result<Json<Object<AbortBody>>, JsonRejection>,
@@ -65,7 +65,7 @@ pub async fn abort(
 }
 
 /// The operation of this id.
-pub fn find(shared: &Shared, id: &str) -> Result<Arc<Operation>, Refusal> {
+pub fn find(shared: &HandlerState, id: &str) -> Result<Arc<Operation>, Refusal> {
     shared.service.operations().get(id).ok_or_else(|| {
         let fix = "list the operations with `towpath operations --all`; the list is cleared when the service restarts, so \
              check `towpath status` for the current state";

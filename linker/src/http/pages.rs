@@ -12,14 +12,14 @@ use towpath_api::openapi::OpenApi;
 use towpath_linker_base::outage;
 
 use super::guard::Caller;
-use super::{Shared, workers};
+use super::{HandlerState, workers};
 
 /// Whether the service may act, runs every link, and is not draining. Only callers who may read status get
 /// the reason: it names families and clusters.
 ///
 /// A cluster that cannot be reached is reported in the body, and the service stays ready: a restart would not
 /// help, and fences would go unwatched meanwhile.
-pub async fn ready(State(shared): State<Shared>, caller: Option<Extension<Caller>>) -> Response {
+pub async fn ready(State(shared): State<HandlerState>, caller: Option<Extension<Caller>>) -> Response {
     if shared.stop.is_cancelled() {
         return (StatusCode::SERVICE_UNAVAILABLE, "stopping\n").into_response();
     }
@@ -38,7 +38,7 @@ pub async fn ready(State(shared): State<Shared>, caller: Option<Extension<Caller
 }
 
 /// All metrics of the process.
-pub async fn metrics(State(shared): State<Shared>) -> Response {
+pub async fn metrics(State(shared): State<HandlerState>) -> Response {
     shared.service.tables().update_metrics();
     let mut metrics = shared.service.registry().gather();
     match workers::metrics(&shared.service.worker_statuses()) {

@@ -7,7 +7,7 @@ use axum::{Extension, Json};
 use towpath_api::{AttestBody, CostBody, DrillBody, ErasureBody, FamilyFreshness};
 use towpath_plans::readiness::Scorecard;
 
-use super::Shared;
+use super::HandlerState;
 use super::body::Object;
 use super::families::{Accepted, accepted, known};
 use super::guard::Caller;
@@ -17,7 +17,7 @@ type Body<T> = Result<Json<Object<T>>, JsonRejection>;
 
 /// `GET /v1/families/{family}/scorecard`.
 pub async fn scorecard(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<Scorecard>, Refusal> {
     known(&shared, &family)?;
@@ -26,7 +26,7 @@ pub async fn scorecard(
 
 /// `GET /v1/families/{family}/freshness`.
 pub async fn freshness(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
 ) -> Result<Json<FamilyFreshness>, Refusal> {
     known(&shared, &family)?;
@@ -35,7 +35,7 @@ pub async fn freshness(
 
 /// `POST /v1/families/{family}/drills`.
 pub async fn drill(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     Extension(caller): Extension<Caller>,
     body: Body<DrillBody>,
@@ -48,7 +48,7 @@ pub async fn drill(
 
 /// `POST /v1/families/{family}/erasure/check`.
 pub async fn erasure(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     Extension(caller): Extension<Caller>,
     body: Body<ErasureBody>,
@@ -69,7 +69,7 @@ pub async fn erasure(
 
 /// `POST /v1/families/{family}/cost`.
 pub async fn cost(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     Extension(caller): Extension<Caller>,
     body: Body<CostBody>,
@@ -82,7 +82,7 @@ pub async fn cost(
 
 /// `POST /v1/families/{family}/attest`.
 pub async fn attest(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(family): Path<String>,
     Extension(caller): Extension<Caller>,
     body: Body<AttestBody>,

@@ -22,12 +22,12 @@ use towpath_plans::readiness::Scorecard;
 use super::guard::{self, Right};
 use super::methods::{get, post};
 use super::{
-    Shared, clusters, connectors, discovery, events, evidence, families, handbook, iceberg, operations,
+    HandlerState, clusters, connectors, discovery, events, evidence, families, handbook, iceberg, operations,
     pages, readiness, tables, workers,
 };
 
 /// Every route, without the middleware that applies to all requests.
-pub(super) fn all() -> Router<Shared> {
+pub(super) fn all() -> Router<HandlerState> {
     // Iceberg's own specification describes the catalog, so the OpenAPI document does not.
     let catalog = any(iceberg::serve).layer(from_fn_with_state(Right::Read, guard::require));
     declared().into_router().route("/iceberg/v1/{*path}", catalog)
@@ -161,38 +161,46 @@ fn declared() -> Routes {
 
 #[derive(Default)]
 struct Routes {
-    router: Router<Shared>,
+    router: Router<HandlerState>,
     endpoints: Vec<Endpoint>,
 }
 
 impl Routes {
     /// Adds a route that needs no permission.
-    fn open<T: 'static>(self, handler: impl Handler<T, Shared>, endpoint: Endpoint) -> Routes {
+    fn open<T: 'static>(self, handler: impl Handler<T, HandlerState>, endpoint: Endpoint) -> Routes {
         self.add(method_router(&endpoint, handler), endpoint)
     }
 
-    fn route<T: 'static>(self, right: Right, handler: impl Handler<T, Shared>, endpoint: Endpoint) -> Routes {
+    fn route<T: 'static>(
+        self,
+        right: Right,
+        handler: impl Handler<T, HandlerState>,
+        endpoint: Endpoint,
+    ) -> Routes {
         self.add_guarded(right, method_router(&endpoint, handler), endpoint)
     }
 
-    fn add_guarded(self, right: Right, handler: MethodRouter<Shared>, endpoint: Endpoint) -> Routes {
+    fn add_guarded(self, right: Right, handler: MethodRouter<HandlerState>, endpoint: Endpoint) -> Routes {
         let roles = [Role::Viewer, Role::Auditor, Role::Operator, Role::Approver, Role::Worker];
         let allowed: Vec<&str> = roles.into_iter().filter(|role| role.may(right)).map(Role::as_str).collect();
         let guarded = handler.layer(from_fn_with_state(right, guard::require));
         self.add(guarded, endpoint.for_roles(&allowed))
     }
 
-    fn add(mut self, handler: MethodRouter<Shared>, endpoint: Endpoint) -> Routes {
+    fn add(mut self, handler: MethodRouter<HandlerState>, endpoint: Endpoint) -> Routes {
         self.router = self.router.route(&endpoint.path, handler);
         self.endpoints.push(endpoint);
         self
     }
 
-    fn into_router(self) -> Router<Shared> {
+    fn into_router(self) -> Router<HandlerState> {
         self.router.layer(Extension(Arc::new(openapi::document(self.endpoints))))
     }
 }
 
-fn method_router<T: 'static>(endpoint: &Endpoint, handler: impl Handler<T, Shared>) -> MethodRouter<Shared> {
+fn method_router<T: 'static>(
+    endpoint: &Endpoint,
+    handler: impl Handler<T, HandlerState>,
+) -> MethodRouter<HandlerState> {
     if endpoint.method == HttpMethod::Post { post(handler) } else { get(handler) }
 }

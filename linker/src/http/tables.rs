@@ -13,7 +13,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_plans::gates::GatedCommand;
 use towpath_plans::table::TableFile;
 
-use super::Shared;
+use super::HandlerState;
 use super::body::{Object, check_accepted};
 use super::families::{Accepted, accepted};
 use super::guard::{Caller, Right};
@@ -25,13 +25,13 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 type Body<T> = Result<Json<Object<T>>, JsonRejection>;
 
 /// `GET /v1/tables`.
-pub async fn list(State(shared): State<Shared>) -> Json<TableList> {
+pub async fn list(State(shared): State<HandlerState>) -> Json<TableList> {
     Json(TableList { tables: shared.service.tables().statuses() })
 }
 
 /// `GET /v1/tables/{table}/status`.
 pub async fn status(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(table): Path<String>,
 ) -> Result<Json<TableStatus>, Refusal> {
     shared.service.tables().status(&table).map(Json).map_err(not_found)
@@ -39,7 +39,7 @@ pub async fn status(
 
 /// `POST /v1/tables/draft`.
 pub async fn draft(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Extension(caller): Extension<Caller>,
     body: Body<TableDraftBody>,
 ) -> Result<Json<TableDraft>, Refusal> {
@@ -50,7 +50,7 @@ pub async fn draft(
 
 /// `POST /v1/tables/preview`.
 pub async fn preview(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Extension(caller): Extension<Caller>,
     body: Body<PlanText>,
 ) -> Result<Json<TablePreview>, Refusal> {
@@ -68,7 +68,7 @@ pub async fn preview(
 
 /// `POST /v1/tables`.
 pub async fn apply(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Extension(caller): Extension<Caller>,
     body: Body<TableApplyBody>,
 ) -> Accepted {
@@ -85,7 +85,7 @@ pub async fn apply(
 
 /// `POST /v1/tables/{table}/COMMAND`.
 pub async fn command(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Path(table): Path<String>,
     Extension(caller): Extension<Caller>,
     uri: Uri,
@@ -108,7 +108,12 @@ pub async fn command(
 }
 
 /// A table gives the readers of its warehouse the records that the service reads with its own permissions.
-fn check_topic(shared: &Shared, caller: &Caller, catalog: Option<&str>, topic: &str) -> Result<(), Refusal> {
+fn check_topic(
+    shared: &HandlerState,
+    caller: &Caller,
+    catalog: Option<&str>,
+    topic: &str,
+) -> Result<(), Refusal> {
     if caller.may(Right::Approve) || shared.service.tables().is_open_to_operators(catalog, topic) {
         return Ok(());
     }

@@ -14,7 +14,7 @@ use towpath_api::{CLIENT_ID_HEADER, WORKER_PROTOCOL, WorkerStatus};
 use towpath_linker_base::config::{ServiceConfig, link_client_id};
 use towpath_linker_base::files::api_connections;
 
-use super::Shared;
+use super::HandlerState;
 use super::guard::Caller;
 use super::problem::Refusal;
 
@@ -29,7 +29,7 @@ pub(super) fn slots(config: &ServiceConfig) -> Arc<Semaphore> {
 
 /// The session has its own task, so that it has neither a request's timeout nor one of the request slots.
 pub async fn join(
-    State(shared): State<Shared>,
+    State(shared): State<HandlerState>,
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<Response, Refusal> {
@@ -40,7 +40,7 @@ pub async fn join(
             "connect `towpath worker` directly, or through a proxy that passes HTTP/1.1 upgrades",
         ));
     }
-    let Shared { service, stop, worker_slots, .. } = shared;
+    let HandlerState { service, stop, worker_slots, .. } = shared;
     if service.stopping().is_cancelled() {
         return Err(Refusal::busy("the linking service is stopping"));
     }

@@ -35,7 +35,7 @@ use towpath_wire::client::OwnConnections;
 use crate::schemas::FamilySchemas;
 pub(crate) use configs::settings::are_set_by_link;
 use other_topics::OtherTopics;
-use topics::sync::Follow;
+use topics::sync::TopicSync;
 
 /// One linked plan: its clusters, its mirror and its logs. State that only one job needs belongs to that
 /// job's type: `Diff`, `FamilyGroups`, `Producers`. Shared as `Arc<Link>`.
@@ -50,7 +50,7 @@ pub struct Link {
     pub schedule: Arc<FamilySchedule>,
     pub mirror: Arc<Mirror>,
     /// Keeps topics and configs in sync.
-    pub follow: Arc<Follow>,
+    pub follow: Arc<TopicSync>,
     pub filling: offsets::FillingReport,
     pub searches: offsets::Searches,
     pub halt: halt::MoveHalt,

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::Side;
 use towpath_linker_base::operation::Scope;
 use towpath_linker_base::safeguard::Safeguard;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_base::state::Part;
 use towpath_plans::migration::Until;
 use towpath_plans::transition::MoveKind;
@@ -72,7 +72,7 @@ impl ArmedMove {
         let may_move_producers = || self.options().is_some_and(|options| options.until == Until::Producers);
         while !(running.needs_producers_early() && may_move_producers()) {
             if stage_ended
-                .run_until_cancelled(link.schedule.next(Poll::Memory, POLL_INTERVAL))
+                .run_until_cancelled(link.schedule.next(PollKind::Memory, POLL_INTERVAL))
                 .await
                 .is_none()
             {

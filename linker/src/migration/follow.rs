@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{Request, exit};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_base::state::{Entry, Part};
 use towpath_plans::migration::{Stage, Until};
 use towpath_plans::transition::{GroupState, MoveKind};
@@ -79,7 +79,7 @@ impl ArmedMove {
                     }
                     continue;
                 }
-                () = running.link.schedule.next(Poll::Memory, POLL_INTERVAL) => {}
+                () = running.link.schedule.next(PollKind::Memory, POLL_INTERVAL) => {}
             }
             let mut stopped = Vec::from_iter(running.movers.iter().filter(|(name, _)| !names.contains(name)));
             stopped.retain(|(name, mover)| self.move_to_instances(name, mover).is_some());

@@ -41,11 +41,11 @@ use towpath_plans::transition::{GroupState, LinkState};
 use towpath_plans::{Plan, PlanError, Side};
 use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_groups, offset_fetch_all};
-use towpath_wire::private::{FamilyTenure, PARTITIONS_MAX};
+use towpath_wire::private::{FamilyTerm, PARTITIONS_MAX};
 
 use self::group_ids::taken_group_ids;
 use self::start::StartCheck;
-use crate::claims::next_tenure;
+use crate::claims::next_term;
 use crate::family::Families;
 use crate::family::name_switch::KEEPS_POSITION;
 use crate::family::unplanned::{self, planned_groups, unplanned_groups};
@@ -82,8 +82,8 @@ pub struct Checked {
     pub admission: Admission,
     /// Groups that consume the plan's topics on the source and that no plan moves.
     pub unplanned: UnplannedGroups,
-    /// The tenure under which this service would own the family.
-    pub tenure: FamilyTenure,
+    /// The term under which this service would own the family.
+    pub term: FamilyTerm,
     /// The records before the plan's `start`.
     pub omitted: Omitted,
     /// See [`Linked::written_back`].
@@ -248,15 +248,15 @@ impl PlanChecker {
                 .unwrap_or_else(|error| (&error).into())
             }
         };
-        let (tenure, takeover) =
-            match Box::pin(next_tenure(&self.journal, &plan.family, &source, &target)).await {
-                // The missing permission is reported with the others, and the family cannot start without its
-                // claim.
-                Err(LinkerError::Answer { .. }) if missing.iter().any(CheckedPermission::stops_link) => {
-                    (FamilyTenure { generation: 0, id: self.env.uuid() }, None)
-                }
-                checked => checked?,
-            };
+        let (term, takeover) = match Box::pin(next_term(&self.journal, &plan.family, &source, &target)).await
+        {
+            // The missing permission is reported with the others, and the family cannot start without its
+            // claim.
+            Err(LinkerError::Answer { .. }) if missing.iter().any(CheckedPermission::stops_link) => {
+                (FamilyTerm { generation: 0, id: self.env.uuid() }, None)
+            }
+            checked => checked?,
+        };
         let unplanned = self.check_unplanned(plan, &announced, &source).await;
         let survey = self.surveys.of(&source.name);
         without_commits.retain(|group| survey.unsupported(group).is_none());
@@ -333,7 +333,7 @@ impl PlanChecker {
             access,
             admission,
             unplanned,
-            tenure,
+            term,
             omitted,
             written_back,
             warnings,

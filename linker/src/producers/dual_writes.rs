@@ -9,7 +9,7 @@ use std::ops::{Range, RangeInclusive};
 
 use towpath_api::Request;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::Risk;
 use towpath_plans::topics::dual_writes::{
@@ -107,7 +107,7 @@ impl Producers {
                 }
             }
             let checks = if by_topic.is_empty() { 1 } else { TOPIC_CHECKS_PER_POLL };
-            polls.next(Poll::Cluster, polls.topic_check() * checks).await;
+            polls.next(PollKind::Cluster, polls.topic_check() * checks).await;
         }
     }
 

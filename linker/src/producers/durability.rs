@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use towpath_api::Request;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::gates::{DurabilityObserved, Replication, Risk};
 use towpath_plans::transition::MoveKind;
@@ -46,7 +46,10 @@ impl Producers {
                 let alarms = observed.alarms(&self.record().accepted_replication, &self.durability_alarms());
                 *self.durability_alarms.lock() = alarms;
             }
-            mirror.schedule.next(Poll::Cluster, mirror.schedule.topic_check() * TOPIC_CHECKS_PER_POLL).await;
+            mirror
+                .schedule
+                .next(PollKind::Cluster, mirror.schedule.topic_check() * TOPIC_CHECKS_PER_POLL)
+                .await;
         }
     }
 

@@ -13,7 +13,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OnceCell};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::gates::QUIET_MS_MIN;
 use towpath_wire::batch::split;
 use towpath_wire::client::admin::{first_batch, read_batches};
@@ -209,7 +209,7 @@ impl ForwardedOffsets {
         }
         let mut saved = Vec::new();
         loop {
-            self.link.schedule.next(Poll::Cluster, SAVE_EVERY).await;
+            self.link.schedule.next(PollKind::Cluster, SAVE_EVERY).await;
             let accounts = self.current().await;
             let ends: Vec<_> = accounts.values().map(|account| (account.range, account.tail)).collect();
             if ends != saved && self.save(&accounts).await.is_some() {

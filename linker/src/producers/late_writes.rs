@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::safeguard::Safeguard;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::source_watch::COPYING_MS_MIN;
 use towpath_plans::transition::ProducersState;
@@ -50,7 +50,7 @@ impl Producers {
             return;
         }
         loop {
-            link.schedule.next(Poll::Memory, CHECK_INTERVAL).await;
+            link.schedule.next(PollKind::Memory, CHECK_INTERVAL).await;
             let copied = Box::pin(self.copy_late_writes()).await;
             self.late_writes.has_failed.store(copied.is_err(), Ordering::Relaxed);
             if let Err(error) = copied {

@@ -3,7 +3,7 @@
 
 use towpath_linker_base::cluster::brokers::describe;
 use towpath_linker_base::error::Side;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::alarms::Alarm;
 
 use super::Producers;
@@ -27,7 +27,7 @@ impl Producers {
         let interval = link.schedule.topic_check() * TOPIC_CHECKS_PER_POLL;
         let mut connection = None;
         loop {
-            link.schedule.next(Poll::Cluster, interval).await;
+            link.schedule.next(PollKind::Cluster, interval).await;
             if link.mirror.origin() == Side::Source {
                 *self.capacity_alarm.lock() = None;
                 continue;

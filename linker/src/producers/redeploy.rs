@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use towpath_api::{ClientInstance, ProducerRedeploy, ThrottledClient};
 use towpath_linker_base::error::Side;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_wire::client::admin::{describe_producers, list_transactions};
 use towpath_wire::client::{Connection, TopicPartition};
 use towpath_wire::private::{
@@ -43,7 +43,7 @@ impl Producers {
         loop {
             // The writes between two polls decide, so the polls must be a whole interval apart.
             let interval = Duration::from_millis(link.plan.link.sync_interval_ms).max(POLL_INTERVAL_MIN);
-            tokio::join!(link.schedule.next(Poll::Cluster, interval), link.env.sleep(interval));
+            tokio::join!(link.schedule.next(PollKind::Cluster, interval), link.env.sleep(interval));
             let described = Box::pin(watch.describe(link)).await;
             *self.throttled.lock() = forwarded_producers(link, described.as_deref().unwrap_or_default());
             let redeploy = match described {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use towpath_api::RemainingWrites;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::strays::LastDirectWrite;
 use towpath_plans::gates::{DIRECT_WRITES_MS, QUIET_MS_MIN, Risk, TopicQuietPeriod};
@@ -246,12 +246,12 @@ impl Producers {
                 let copied = self.link.mirror.continuously_copied();
                 self.remaining_writes.lock().copy_rate.sample(env.now_ms(), copied);
                 self.sample_topic_writes();
-                self.link.schedule.next(Poll::Sample, SAMPLE_INTERVAL).await;
+                self.link.schedule.next(PollKind::Sample, SAMPLE_INTERVAL).await;
             }
         };
         let periods = async {
             loop {
-                self.link.schedule.next(Poll::Sample, SAMPLE_INTERVAL).await;
+                self.link.schedule.next(PollKind::Sample, SAMPLE_INTERVAL).await;
                 if let Some(moved) = self.last_move()
                     && let Err(error) = self.sample_periods(&moved).await
                 {

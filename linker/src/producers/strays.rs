@@ -10,7 +10,7 @@ use towpath_api::outcome::StraysCopyOutcome;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::CommandResult;
 use towpath_linker_base::safeguard::Safeguard;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::alarms::{Alarm, AlarmKey};
 use towpath_plans::evidence::{Actor, Body, TopicKeyOrder};
 use towpath_plans::model::format_count;
@@ -113,7 +113,7 @@ impl Producers {
         let (env, mirror) = (&self.link.env, &self.link.mirror);
         let mut recorded = 0;
         loop {
-            mirror.schedule.next(Poll::Memory, CHECK_INTERVAL).await;
+            mirror.schedule.next(PollKind::Memory, CHECK_INTERVAL).await;
             let copied = mirror.continuously_copied() + self.late_writes.copied.load(Ordering::Relaxed);
             // The offset maps are saved first, because a restart would count unsaved copies again.
             if copied > recorded
@@ -130,7 +130,7 @@ impl Producers {
     async fn keep_recording_order(&self) {
         let (link, mut recorded) = (&self.link, BTreeSet::new());
         loop {
-            link.schedule.next(Poll::Memory, CHECK_INTERVAL).await;
+            link.schedule.next(PollKind::Memory, CHECK_INTERVAL).await;
             let totals = BTreeSet::from_iter(self.key_order());
             let mut bodies = Vec::new();
             for order in totals.difference(&recorded) {
@@ -150,7 +150,7 @@ impl Producers {
         let link = &self.link;
         let mut reported: BTreeSet<AlarmKey> = BTreeSet::new();
         loop {
-            link.schedule.next(Poll::Memory, CHECK_INTERVAL).await;
+            link.schedule.next(PollKind::Memory, CHECK_INTERVAL).await;
             let alarms = self.direct_write_alarms();
             link.mirror.metrics.stray_partitions.set(alarms.len() as i64);
             let order_alarms = self.reorder_alarms().len() + self.unchecked_order_alarms().len();

@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 use towpath_linker_base::cluster::acls::Listing;
 use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::acls::ProducerIds;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::{Permission, ShortDeleteRetention, is_internal_topic};
@@ -123,7 +123,7 @@ impl Producers {
         let mut twins = Twins::default();
         let mut polled_side = link.mirror.origin();
         loop {
-            link.schedule.next(Poll::Cluster, link.schedule.topic_check() * TOPIC_CHECKS_PER_POLL).await;
+            link.schedule.next(PollKind::Cluster, link.schedule.topic_check() * TOPIC_CHECKS_PER_POLL).await;
             let side = link.mirror.origin();
             if side != polled_side {
                 polled_side = side;

@@ -47,7 +47,7 @@ impl Supervisor {
             request: Some(request.clone()),
             at_ms: self.env.now_ms(),
             holds_members: true,
-            tenure: checked.tenure,
+            term: checked.term,
             omitted: checked.omitted.clone(),
             written_back: checked.written_back.clone(),
             // The number is assigned under the family's lock.
@@ -215,10 +215,10 @@ impl Supervisor {
         self.check_not_completed(&linked)?;
         // Another command may have linked or cancelled the family here since the plan was checked.
         let current =
-            self.families.record_of(&family).ok().map(|record| (record.linked.tenure, record.is_over()));
-        if let Some((tenure, is_over)) = current.filter(|(it, _)| it.generation >= linked.tenure.generation) {
-            linked.tenure = tenure;
-            linked.tenure.generation += u64::from(is_over);
+            self.families.record_of(&family).ok().map(|record| (record.linked.term, record.is_over()));
+        if let Some((term, is_over)) = current.filter(|(it, _)| it.generation >= linked.term.generation) {
+            linked.term = term;
+            linked.term.generation += u64::from(is_over);
         }
         if let Ok(active) = self.families.record_of(&family)
             && !active.is_over()
@@ -236,7 +236,7 @@ impl Supervisor {
             running.link.plan_hash == linked.plan_hash && pins(&running.link.plan) == pins(&linked.plan)
         };
         let holds = before.is_some() && self.families.record_of(&family)?.linked.holds_members;
-        if holds && current == Some((linked.tenure, false)) && before.as_ref().is_some_and(is_same) {
+        if holds && current == Some((linked.term, false)) && before.as_ref().is_some_and(is_same) {
             return Ok(false);
         }
         // These guards block new commands, which would otherwise be cut off when the family stops.

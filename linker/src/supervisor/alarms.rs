@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::alarms::{Alarm, AlarmKey, ENDED_AFTER_MS};
 use towpath_plans::evidence::Body;
 
@@ -71,7 +71,7 @@ async fn next_poll(link: &Link, history: &Mutex<AlarmHistory>) {
     if has_alarms && !link.schedule.rests_in_large_estate() {
         link.env.sleep_until_tick(POLL_INTERVAL).await;
     } else {
-        link.schedule.next(Poll::Sample, POLL_INTERVAL).await;
+        link.schedule.next(PollKind::Sample, POLL_INTERVAL).await;
     }
 }
 

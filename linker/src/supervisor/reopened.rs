@@ -43,7 +43,7 @@ impl Supervisor {
         let has_moved = record.producers.is_some()
             || !record.connectors.is_empty()
             || record.groups.values().any(|group| group.state != GroupState::OnSource);
-        if record.ended_tenures.is_empty() || has_moved {
+        if record.ended_terms.is_empty() || has_moved {
             return Ok(false);
         }
         let ledger = self.evidence.ledger_of(&record.linked).await?;

@@ -37,7 +37,7 @@ use crate::link::halt::MoveHalt;
 use crate::link::other_topics::OtherTopics;
 use crate::link::restart::lost_store::LostCutover;
 use crate::link::topics::create::TopicCreator;
-use crate::link::topics::sync::{Follow, TopicSelection};
+use crate::link::topics::sync::{TopicSelection, TopicSync};
 use crate::link::{Link, offsets};
 use crate::moves::{FamilyGroups, Mover};
 use crate::producers::{self, Producers};
@@ -110,7 +110,7 @@ impl Supervisor {
                     self.families.set_starting(name, starting);
                 }
             }
-            if self.claims.has_lost_tenure(name) {
+            if self.claims.has_lost_term(name) {
                 return;
             }
             drop(guard);
@@ -207,7 +207,7 @@ impl Supervisor {
     }
 
     /// Creates the topics of a new link as fast as the target's controller mutation quota allows.
-    async fn create_topics(&self, follow: &Follow, at_target: &TargetGroups) -> Result<(), LinkerError> {
+    async fn create_topics(&self, follow: &TopicSync, at_target: &TargetGroups) -> Result<(), LinkerError> {
         loop {
             match follow.sync_topics().await {
                 Err(error) if error.code() == Some(ResponseError::ThrottlingQuotaExceeded) => {
@@ -333,7 +333,7 @@ impl Supervisor {
             mirror.pause().await;
         }
         let mirror_guard = MirrorGuard(Some(mirror.clone()));
-        let follow = Follow::new(mirror.clone(), selection(&plan)?, moved)
+        let follow = TopicSync::new(mirror.clone(), selection(&plan)?, moved)
             .with_agreed(agreed.topics)
             .with_journal(self.journal.clone(), ledger.clone())
             .with_claims(self.claims.topic_claims(linked))

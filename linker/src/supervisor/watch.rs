@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::LinkerError;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_base::state::Entry;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::{Halt, LinkEvent, LinkRecord, LinkRefused, link_transition};
@@ -25,7 +25,7 @@ pub(crate) async fn run(running: Arc<Running>, stop: CancellationToken) {
         }
         tokio::select! {
             () = stop.cancelled() => return,
-            () = running.link.schedule.next(Poll::Memory, POLL_INTERVAL) => {}
+            () = running.link.schedule.next(PollKind::Memory, POLL_INTERVAL) => {}
         }
     }
 }

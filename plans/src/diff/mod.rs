@@ -29,7 +29,7 @@ pub use compare::{Change, Difference, DifferenceCounts, DifferenceKind, Field, U
 pub use digest::{ContentDigest, DigestKind, HeaderRef, RangeDigest, RangeDigester, RecordRef};
 pub use progress::{PartitionProgress, verdict_of};
 pub use transactions::{TransactionLog, TransactionRole, TransactionalProducer, compare_transactions};
-pub use unwritten::{ENTRIES_APART_MS, Retention, UnwrittenRanges, Urgency};
+pub use unwritten::{ENTRIES_APART_MS, EntryNeed, Retention, UnwrittenRanges};
 
 use serde::{Deserialize, Serialize};
 

@@ -18,7 +18,7 @@ const RANGES_MAX: usize = 256;
 
 /// How soon the ranges of a partition need an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Urgency {
+pub enum EntryNeed {
     Later,
     /// The ranges join the entry of another partition, so that a family's partitions stay in step.
     Soon,
@@ -26,10 +26,10 @@ pub enum Urgency {
     Immediate,
 }
 
-impl Urgency {
+impl EntryNeed {
     /// Whether a family writes an entry now, if this is the highest urgency of its partitions.
     pub fn needs_entry(self, since_last_entry_ms: u64) -> bool {
-        self == Urgency::Immediate || (self == Urgency::Due && since_last_entry_ms >= ENTRIES_APART_MS)
+        self == EntryNeed::Immediate || (self == EntryNeed::Due && since_last_entry_ms >= ENTRIES_APART_MS)
     }
 }
 
@@ -107,12 +107,12 @@ impl UnwrittenRanges {
         }
     }
 
-    pub fn urgency(&self, retention: Retention, now_ms: i64) -> Urgency {
+    pub fn urgency(&self, retention: Retention, now_ms: i64) -> EntryNeed {
         let (Some((first, _)), Some((last, _))) = (self.ranges.first(), self.ranges.last()) else {
-            return Urgency::Later;
+            return EntryNeed::Later;
         };
         if self.differs_before.is_some() || self.ranges.len() > RANGES_MAX {
-            return Urgency::Immediate;
+            return EntryNeed::Immediate;
         }
         let wait_ms = (retention.time_ms.unwrap_or(0) / RETENTION_DIVISOR).min(WAIT_MS_MAX);
         let waited_ms = now_ms.abs_diff(self.since_ms);
@@ -121,11 +121,11 @@ impl UnwrittenRanges {
         let older_offsets = u64::try_from(first.from.saturating_sub(retention.log_start)).unwrap_or(0);
         let offsets = last.to.abs_diff(first.from);
         if waited_ms >= wait_ms || offsets >= older_offsets {
-            Urgency::Due
+            EntryNeed::Due
         } else if waited_ms >= wait_ms / 2 || offsets >= older_offsets / 4 {
-            Urgency::Soon
+            EntryNeed::Soon
         } else {
-            Urgency::Later
+            EntryNeed::Later
         }
     }
 }
@@ -153,19 +153,19 @@ mod tests {
     #[test]
     fn equal_ranges_wait_until_their_records_may_be_deleted() {
         let mut unwritten = UnwrittenRanges::default();
-        assert_eq!(unwritten.urgency(UNLIMITED, 600 * MINUTE_MS), Urgency::Later);
+        assert_eq!(unwritten.urgency(UNLIMITED, 600 * MINUTE_MS), EntryNeed::Later);
         push_equal(&mut unwritten, 1_000);
         let twenty_minutes = Retention { time_ms: Some(1_200_000), ..UNLIMITED };
         for (retention, minutes, expected) in [
-            (UNLIMITED, 29, Urgency::Later),
-            (UNLIMITED, 59, Urgency::Soon),
-            (UNLIMITED, 60, Urgency::Due),
-            (twenty_minutes, 2, Urgency::Later),
-            (twenty_minutes, 5, Urgency::Due),
-            (Retention { time_ms: None, ..UNLIMITED }, 0, Urgency::Due),
-            (Retention { log_start: 970, ..UNLIMITED }, 0, Urgency::Soon),
-            (Retention { log_start: 990, ..UNLIMITED }, 0, Urgency::Due),
-            (Retention { log_start: 1_005, ..UNLIMITED }, 0, Urgency::Due),
+            (UNLIMITED, 29, EntryNeed::Later),
+            (UNLIMITED, 59, EntryNeed::Soon),
+            (UNLIMITED, 60, EntryNeed::Due),
+            (twenty_minutes, 2, EntryNeed::Later),
+            (twenty_minutes, 5, EntryNeed::Due),
+            (Retention { time_ms: None, ..UNLIMITED }, 0, EntryNeed::Due),
+            (Retention { log_start: 970, ..UNLIMITED }, 0, EntryNeed::Soon),
+            (Retention { log_start: 990, ..UNLIMITED }, 0, EntryNeed::Due),
+            (Retention { log_start: 1_005, ..UNLIMITED }, 0, EntryNeed::Due),
         ] {
             assert_eq!(unwritten.urgency(retention, minutes * MINUTE_MS), expected, "{retention:?}");
         }
@@ -175,7 +175,7 @@ mod tests {
     fn a_difference_is_urgent_until_it_is_written_and_compaction_is_not() {
         let mut unwritten = UnwrittenRanges::default();
         unwritten.push(range(1_000, 1), range(1_000, 2), false, 0);
-        assert_eq!(unwritten.urgency(UNLIMITED, 0), Urgency::Later);
+        assert_eq!(unwritten.urgency(UNLIMITED, 0), EntryNeed::Later);
         unwritten.begin_write();
         unwritten.push(range(1_010, 1), range(1_010, 2), true, 0);
         unwritten.written(1_010, 0);
@@ -183,7 +183,7 @@ mod tests {
         unwritten.begin_write();
         push_equal(&mut unwritten, 1_020);
         unwritten.written(1_020, 0);
-        assert_eq!(unwritten.urgency(UNLIMITED, 0), Urgency::Later);
+        assert_eq!(unwritten.urgency(UNLIMITED, 0), EntryNeed::Later);
     }
 
     #[test]

@@ -64,7 +64,7 @@ impl Member {
 
 /// One description of the group on both clusters.
 #[derive(Clone, Debug, Default)]
-pub struct Poll {
+pub struct MembersPoll {
     /// On the monotonic clock.
     pub at: Duration,
     pub source: Vec<Member>,
@@ -79,7 +79,7 @@ pub struct Poll {
     pub topics: BTreeMap<(Side, String), CommittedTopic>,
 }
 
-impl Poll {
+impl MembersPoll {
     fn members(&self, side: Side) -> &[Member] {
         match side {
             Side::Source => &self.source,
@@ -88,7 +88,7 @@ impl Poll {
     }
 
     /// A member keeps the subscription that a rebalance hides.
-    fn fill_hidden_subscriptions(&mut self, previous: &Poll) {
+    fn fill_hidden_subscriptions(&mut self, previous: &MembersPoll) {
         let members = previous.source.iter().chain(&previous.target);
         let known = BTreeMap::from_iter(members.map(|it| (&it.member_id, &it.subscription)));
         for member in self.source.iter_mut().chain(&mut self.target) {
@@ -170,7 +170,7 @@ pub enum Stopped {
 /// The history of one group.
 #[derive(Default)]
 pub struct Rollout {
-    latest: Poll,
+    latest: MembersPoll,
     /// By side and instance ID: the member ID, and the first poll that listed it.
     static_members: BTreeMap<(Side, String), (String, Duration)>,
     stay: Option<Stay>,
@@ -200,7 +200,7 @@ struct Stay {
 
 impl Rollout {
     /// Adds a poll of a group that consumes on the `active` side, or on neither during a move.
-    pub fn observe(&mut self, active: Option<Side>, mut poll: Poll) {
+    pub fn observe(&mut self, active: Option<Side>, mut poll: MembersPoll) {
         poll.fill_hidden_subscriptions(&self.latest);
         self.topics.observe(active, &poll);
         let mut known = std::mem::take(&mut self.static_members);
@@ -242,7 +242,7 @@ impl Rollout {
     /// Whether a group with lag has lost all its members on both sides. A scheduled job, which is absent most
     /// of the time, has not.
     pub fn has_vanished(&self) -> bool {
-        let Poll { at, source, target, .. } = &self.latest;
+        let MembersPoll { at, source, target, .. } = &self.latest;
         source.is_empty()
             && target.is_empty()
             && self.stay.as_ref().is_some_and(|stay| {
@@ -376,7 +376,7 @@ impl Rollout {
 }
 
 impl Stay {
-    fn new(side: Side, poll: &Poll) -> Stay {
+    fn new(side: Side, poll: &MembersPoll) -> Stay {
         Stay {
             side,
             had_members: !poll.members(side).is_empty(),
@@ -391,8 +391,8 @@ impl Stay {
         }
     }
 
-    fn continued(mut self, before: &Poll, now: &Poll) -> Stay {
-        let empty_sides = |poll: &Poll| (poll.source.is_empty(), poll.target.is_empty());
+    fn continued(mut self, before: &MembersPoll, now: &MembersPoll) -> Stay {
+        let empty_sides = |poll: &MembersPoll| (poll.source.is_empty(), poll.target.is_empty());
         if empty_sides(before) != empty_sides(now) {
             self.unchanged_since = now.at;
         }

@@ -5,7 +5,7 @@ use super::*;
 use crate::transition::MoveKind::{Cutover, Rollback};
 
 /// `members` is `SOURCE|TARGET`. The group has lag.
-fn poll(second: u64, members: &str, committed: u64) -> Poll {
+fn poll(second: u64, members: &str, committed: u64) -> MembersPoll {
     let member = |name: char| Member {
         member_id: name.into(),
         instance_id: name.is_uppercase().then(|| name.into()),
@@ -17,17 +17,17 @@ fn poll(second: u64, members: &str, committed: u64) -> Poll {
         is_forwarded: false,
     };
     let (source, target) = members.split_once('|').unwrap();
-    Poll {
+    MembersPoll {
         at: Duration::from_secs(second),
         source: source.chars().map(member).collect(),
         target: target.chars().map(member).collect(),
         committed: committed.into(),
         has_lag: true,
-        ..Poll::default()
+        ..MembersPoll::default()
     }
 }
 
-fn forwarded(mut poll: Poll) -> Poll {
+fn forwarded(mut poll: MembersPoll) -> MembersPoll {
     poll.source.iter_mut().for_each(|member| member.is_forwarded = true);
     poll
 }
@@ -42,7 +42,11 @@ fn ready_at(verb: MoveKind, quorum: Quorum, steps: &str) -> Option<&str> {
 }
 
 /// The first second at which the group counts as stopped.
-fn stopped_at(verb: MoveKind, is_fenced: bool, poll_at: impl Fn(u64) -> Poll) -> Option<(u64, Stopped)> {
+fn stopped_at(
+    verb: MoveKind,
+    is_fenced: bool,
+    poll_at: impl Fn(u64) -> MembersPoll,
+) -> Option<(u64, Stopped)> {
     let mut rollout = Rollout::default();
     (0..600).find_map(|second| {
         rollout.observe(Some(verb.leaving()), poll_at(second));
@@ -51,7 +55,7 @@ fn stopped_at(verb: MoveKind, is_fenced: bool, poll_at: impl Fn(u64) -> Poll) ->
 }
 
 /// The members change after 100 s, and the commits end then.
-fn redeployed(second: u64, before: &str, after: &str) -> Poll {
+fn redeployed(second: u64, before: &str, after: &str) -> MembersPoll {
     poll(second, if second < 100 { before } else { after }, second.min(100))
 }
 
@@ -112,8 +116,8 @@ fn a_group_whose_members_all_wait_has_stopped() {
 
 #[test]
 fn consumers_that_do_not_leave_have_stopped_when_their_commits_end() {
-    let streams = |second| Poll { is_streams: true, ..redeployed(second, "ab|", "ab|xy") };
-    let assigned = |second| Poll { held_fetchers: 1, ..redeployed(second, "|", "|") };
+    let streams = |second| MembersPoll { is_streams: true, ..redeployed(second, "ab|", "ab|xy") };
+    let assigned = |second| MembersPoll { held_fetchers: 1, ..redeployed(second, "|", "|") };
     assert_eq!(stopped_at(Cutover, false, streams), Some((108, Stopped::NoCommits)));
     assert_eq!(stopped_at(Cutover, false, assigned), Some((108, Stopped::NoCommits)));
 }
@@ -122,7 +126,7 @@ fn consumers_that_do_not_leave_have_stopped_when_their_commits_end() {
 fn a_request_for_the_offsets_of_an_idle_group_is_not_a_redeploy() {
     let mut rollout = Rollout::default();
     for second in 0..60 {
-        rollout.observe(Some(Side::Source), Poll { held_fetchers: 1, ..poll(second, "|", 0) });
+        rollout.observe(Some(Side::Source), MembersPoll { held_fetchers: 1, ..poll(second, "|", 0) });
         for quorum in [Quorum::Half, Quorum::One, Quorum::All] {
             assert!(!rollout.counts(Cutover).meet(quorum), "{quorum:?} after {second} s");
         }
@@ -133,8 +137,8 @@ fn a_request_for_the_offsets_of_an_idle_group_is_not_a_redeploy() {
 #[test]
 fn a_second_deployment_beside_a_slow_or_idle_group_has_not_stopped_it() {
     let slow = |second| poll(second, if second < 100 { "A|" } else { "A|A" }, second / 60);
-    let streams = |second| Poll { is_streams: true, ..poll(second, "a|x", second / 30) };
-    let idle = |second| Poll { has_lag: false, ..poll(second, "A|A", 0) };
+    let streams = |second| MembersPoll { is_streams: true, ..poll(second, "a|x", second / 30) };
+    let idle = |second| MembersPoll { has_lag: false, ..poll(second, "A|A", 0) };
     assert_eq!(stopped_at(Cutover, false, slow), None);
     assert_eq!(stopped_at(Cutover, false, streams), None);
     assert_eq!(stopped_at(Cutover, false, idle), None);

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{ABSENT_MAX, EMPTY_MAX, Poll, RECENT};
+use super::{ABSENT_MAX, EMPTY_MAX, MembersPoll, RECENT};
 use crate::Side;
 
 /// Operators may stop a service for the move, so its topics still count if it left this long before.
@@ -83,7 +83,7 @@ pub(super) struct TopicWatch {
 }
 
 impl TopicWatch {
-    pub(super) fn observe(&mut self, active: Option<Side>, poll: &Poll) {
+    pub(super) fn observe(&mut self, active: Option<Side>, poll: &MembersPoll) {
         for side in [Side::Source, Side::Target] {
             for subscription in BTreeSet::from_iter(poll.members(side).iter().map(|it| &it.subscription)) {
                 self.recent.insert((side, subscription.clone()), poll.at);

@@ -12,7 +12,7 @@ use object_store::{ObjectMeta, ObjectStore};
 use towpath_env::Env;
 use towpath_linker_base::evidence::{Ledger, LedgerSpec, verify_stream};
 use towpath_linker_base::state::ownership::JournalOwnership;
-use towpath_plans::diff::{DigestKind, ENTRIES_APART_MS, RangeDigest, Retention, UnwrittenRanges, Urgency};
+use towpath_plans::diff::{DigestKind, ENTRIES_APART_MS, EntryNeed, RangeDigest, Retention, UnwrittenRanges};
 use towpath_plans::evidence::{Body, Entry, RangeCompared, Signer};
 use towpath_wording::report::ReportBuilder;
 
@@ -42,7 +42,7 @@ impl DualRun {
             let retention = Retention { log_start: minute * RECORDS_PER_MINUTE, time_ms };
             let highest = partitions.iter().map(|unwritten| unwritten.urgency(retention, now_ms)).max();
             let is_stopping = minute + 1 == hours * 60;
-            if is_stopping || highest.unwrap_or(Urgency::Later).needs_entry(ENTRIES_APART_MS) {
+            if is_stopping || highest.unwrap_or(EntryNeed::Later).needs_entry(ENTRIES_APART_MS) {
                 let ranges = take_ranges(&mut partitions, now_ms);
                 ledger.record(None, Body::RangesCompared { ranges, workers: Vec::new() }).await.unwrap();
             }

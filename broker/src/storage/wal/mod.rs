@@ -32,7 +32,7 @@ pub use error::{FencedBy, StoreFailure, WalError, WalOpenError};
 pub(crate) use frame::remaining_frames;
 pub use lease::{Lease, LeaseError};
 pub use object::{
-    FencedWal, ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, Urgency, collect_object_wal,
+    FencedWal, FlushReason, ObjectWalBounds, ObjectWalSettings, ReadNewest, Registration, collect_object_wal,
     collect_unused_wal, fence_object_wal,
 };
 pub(crate) use object::{PutBudget, SlotId};
@@ -104,11 +104,11 @@ impl Wal {
 
     /// Writes the queued records without waiting for the put budget.
     pub fn flush(&self) {
-        self.expedite(u64::MAX, Urgency::Immediate);
+        self.expedite(u64::MAX, FlushReason::Immediate);
     }
 
     /// Writes the queued records below this sequence number as early as the put budget allows for `urgency`.
-    pub fn expedite(&self, below: u64, urgency: Urgency) {
+    pub fn expedite(&self, below: u64, urgency: FlushReason) {
         self.shared.expedite(below, urgency);
     }
 

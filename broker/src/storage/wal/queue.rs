@@ -7,7 +7,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot, watch};
 use towpath_env::Env;
 
-use super::{FencedBy, Owner, Urgency, WalError, WalRecord};
+use super::{FencedBy, FlushReason, Owner, WalError, WalRecord};
 use crate::storage::metrics::WalMetrics;
 
 /// The state that appenders and the writer share.
@@ -29,7 +29,7 @@ pub(super) struct Queue {
     pub trim_below: u64,
     pub trimmed_below: u64,
     /// For each urgency, the sequence number below which records have it.
-    urgent_below: BTreeMap<Urgency, u64>,
+    urgent_below: BTreeMap<FlushReason, u64>,
     /// See [`super::Wal::detach`].
     pub is_detached: bool,
     /// Bytes of records not yet durable, including those that the writer has taken.
@@ -146,7 +146,7 @@ impl WalQueue {
         sequence
     }
 
-    pub fn expedite(&self, below: u64, urgency: Urgency) {
+    pub fn expedite(&self, below: u64, urgency: FlushReason) {
         self.queue.lock().expedite(below, urgency);
         self.task.notify_one();
     }
@@ -162,7 +162,7 @@ impl WalQueue {
         let mut queue = self.queue.lock();
         queue.open_groups -= 1;
         if queue.next_sequence > first_sequence {
-            queue.expedite(u64::MAX, Urgency::Transaction);
+            queue.expedite(u64::MAX, FlushReason::Transaction);
         }
         let wakes = !queue.records.is_empty();
         queue.has_closed_group = wakes;
@@ -297,13 +297,13 @@ impl WalQueue {
 }
 
 impl Queue {
-    fn expedite(&mut self, below: u64, urgency: Urgency) {
+    fn expedite(&mut self, below: u64, urgency: FlushReason) {
         let known = self.urgent_below.entry(urgency).or_default();
         *known = below.min(self.next_sequence).max(*known);
     }
 
     /// The highest urgency of the records from this sequence number on.
-    pub fn urgency(&self, from: u64) -> Option<Urgency> {
+    pub fn urgency(&self, from: u64) -> Option<FlushReason> {
         self.urgent_below.iter().rev().find(|(_, below)| **below > from).map(|(urgency, _)| *urgency)
     }
 

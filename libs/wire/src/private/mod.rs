@@ -37,7 +37,7 @@ pub use mirror_append::{
     MirrorAppendTopic, MirrorAppendTopicResponse,
 };
 pub use topic_use::{
-    ADOPTING, FamilyClaim, FamilyOwner, FamilyTenure, MIRROR_MAKER_PRODUCER, Reservation, ServiceProcess,
+    ADOPTING, FamilyClaim, FamilyOwner, FamilyTerm, MIRROR_MAKER_PRODUCER, Reservation, ServiceProcess,
     TimedUse, TopicUse, TopicUseRequest, TopicUseResponse,
 };
 

@@ -33,15 +33,15 @@ pub struct TopicUseRequest {
 /// The time for which one journal has a family: from `link` until the link ends, or another service takes it
 /// over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct FamilyTenure {
+pub struct FamilyTerm {
     pub generation: u64,
     /// Distinguishes services that link at the same time.
     pub id: Uuid,
 }
 
-impl FamilyTenure {
-    /// Whether an owner with this tenure keeps the family from a service with `other`.
-    pub fn excludes(self, other: FamilyTenure) -> bool {
+impl FamilyTerm {
+    /// Whether an owner with this term keeps the family from a service with `other`.
+    pub fn excludes(self, other: FamilyTerm) -> bool {
         self != other && self.generation >= other.generation
     }
 }
@@ -60,7 +60,8 @@ pub struct ServiceProcess {
 pub struct FamilyClaim {
     pub source_cluster_id: String,
     pub family: String,
-    pub tenure: FamilyTenure,
+    #[serde(rename = "tenure")]
+    pub term: FamilyTerm,
     /// The service's name, host and address, for messages.
     pub service: String,
     /// The service's requests are not evidence for other services either.
@@ -70,7 +71,7 @@ pub struct FamilyClaim {
     /// The time without a renewal after which the service counts as lost.
     pub lease_ms: u64,
     pub is_released: bool,
-    /// Distinguishes services on copies of one store, which have the same tenure. `None` from an earlier version.
+    /// Distinguishes services on copies of one store, which have the same term. `None` from an earlier version.
     pub process: Option<ServiceProcess>,
 }
 
@@ -79,10 +80,10 @@ impl FamilyClaim {
         self.family == other.family && self.source_cluster_id == other.source_cluster_id
     }
 
-    /// Whether this claim has the tenure of `other`, but comes from a later process.
+    /// Whether this claim has the term of `other`, but comes from a later process.
     pub fn supersedes(&self, other: &FamilyClaim) -> bool {
         let (Some(own), Some(others)) = (&self.process, &other.process) else { return false };
-        self.tenure == other.tenure && own.instance != others.instance && own > others
+        self.term == other.term && own.instance != others.instance && own > others
     }
 }
 

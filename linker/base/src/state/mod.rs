@@ -3,6 +3,7 @@
 
 mod armed;
 pub mod cache;
+mod claims;
 mod completions;
 pub mod copies;
 mod incidents;
@@ -18,13 +19,12 @@ mod replay;
 mod store_health;
 pub mod succession;
 pub mod tables;
-mod tenures;
 mod topics;
 pub mod undelivered;
 
 pub use armed::Armed;
+pub use claims::term_name;
 pub use completions::{COMPLETED_TOPICS_DELETED, CompletedLink};
 pub use incidents::ReportedGap;
 pub use migration::{Migration, Part};
 pub use recorded::{Entry, FamilyRecord, Linked, Recorded};
-pub use tenures::tenure_name;

@@ -13,7 +13,7 @@ use towpath_plans::transition::{
     ConnectorMove, GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, Route,
 };
 use towpath_plans::{Plan, PlanHash, Side};
-use towpath_wire::private::FamilyTenure;
+use towpath_wire::private::FamilyTerm;
 
 use super::incidents::{GroupIncidents, ReportedGap};
 use super::index::Index;
@@ -107,8 +107,8 @@ pub struct Linked {
     pub holds_members: bool,
     /// Identifies this journal as the family's owner on the target. Older journals lack it, and have
     /// generation 0.
-    #[serde(default)]
-    pub tenure: FamilyTenure,
+    #[serde(default, rename = "tenure")]
+    pub term: FamilyTerm,
     /// The records before the plan's `start`. Later versions of the plan keep the ranges of the first.
     #[serde(default, skip_serializing_if = "Omitted::is_empty")]
     pub omitted: Omitted,
@@ -141,7 +141,7 @@ impl Linked {
             request: None,
             at_ms: 1,
             holds_members: true,
-            tenure: FamilyTenure::default(),
+            term: FamilyTerm::default(),
             omitted: Omitted::default(),
             written_back: Vec::new(),
             earlier_migrations: 0,
@@ -170,9 +170,9 @@ pub struct FamilyRecord {
     /// The connectors that have begun a move, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub connectors: BTreeMap<String, ConnectorMove>,
-    /// The tenures of the family's earlier links, whose claims a crash or an outage may have left behind.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ended_tenures: Vec<FamilyTenure>,
+    /// The terms of the family's earlier links, whose claims a crash or an outage may have left behind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", rename = "ended_tenures")]
+    pub ended_terms: Vec<FamilyTerm>,
     /// What the family's earlier links have completed, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_completions: Vec<CompletedLink>,
@@ -212,8 +212,8 @@ impl FamilyRecord {
     fn relink(&mut self, linked: &Linked) {
         if self.is_over() {
             self.earlier_completions.extend(self.completion());
-            if self.linked.tenure != linked.tenure {
-                self.ended_tenures.push(self.linked.tenure);
+            if self.linked.term != linked.term {
+                self.ended_terms.push(self.linked.term);
             }
             self.link = LinkRecord::new(linked.plan.family.as_str());
             for group in self.groups.values_mut() {
@@ -348,7 +348,7 @@ impl Recorded {
                             source_positions,
                             producers,
                             connectors,
-                            ended_tenures: Vec::new(),
+                            ended_terms: Vec::new(),
                             earlier_completions: Vec::new(),
                             source_watch: None,
                         };

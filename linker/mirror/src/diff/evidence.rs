@@ -1,4 +1,4 @@
-//! Writes the compared ranges to the evidence: on request, and when [`Urgency`] requires it.
+//! Writes the compared ranges to the evidence: on request, and when [`EntryNeed`] requires it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::LinkerError;
-use towpath_plans::diff::{ENTRIES_APART_MS, Retention, Urgency};
+use towpath_plans::diff::{ENTRIES_APART_MS, EntryNeed, Retention};
 use towpath_plans::evidence::{Body, RangeCompared, WorkerIdentity};
 use towpath_wire::client::TopicPartition;
 
@@ -37,7 +37,7 @@ impl Diff {
             }
             written_at = env.elapsed();
             let mut writing = self.writing.lock().await;
-            if let Err(error) = self.write_from(Urgency::Soon, &mut writing).await {
+            if let Err(error) = self.write_from(EntryNeed::Soon, &mut writing).await {
                 self.log_unwritten(&error.one_line());
             }
             drop(writing);
@@ -66,11 +66,11 @@ impl Diff {
     /// Like [`Diff::write_evidence`], for a caller that holds the lock `writing`, which prevents duplicate
     /// ranges.
     pub(super) async fn write_ranges(&self, writing: &mut ()) -> Result<(), LinkerError> {
-        self.write_from(Urgency::Later, writing).await
+        self.write_from(EntryNeed::Later, writing).await
     }
 
     /// Writes the ranges of the partitions that have at least this urgency.
-    async fn write_from(&self, urgency_min: Urgency, _writing: &mut ()) -> Result<(), LinkerError> {
+    async fn write_from(&self, urgency_min: EntryNeed, _writing: &mut ()) -> Result<(), LinkerError> {
         let began_ms = self.link.env.now_ms();
         for ranges in self.begin_write(urgency_min, began_ms).chunks(RANGES_PER_ENTRY_MAX) {
             let body = Body::RangesCompared { ranges: ranges.to_vec(), workers: self.workers_of(ranges) };
@@ -87,7 +87,7 @@ impl Diff {
         Ok(())
     }
 
-    fn begin_write(&self, urgency_min: Urgency, now_ms: i64) -> Vec<RangeCompared> {
+    fn begin_write(&self, urgency_min: EntryNeed, now_ms: i64) -> Vec<RangeCompared> {
         let mut ranges = Vec::new();
         for (id, partition) in self.partitions.lock().iter_mut() {
             if self.urgency(id, partition, now_ms) >= urgency_min {
@@ -113,16 +113,16 @@ impl Diff {
         workers.into_iter().collect()
     }
 
-    fn highest_urgency(&self) -> Urgency {
+    fn highest_urgency(&self) -> EntryNeed {
         let now_ms = self.link.env.now_ms();
         let partitions = self.partitions.lock();
         let each = partitions.iter().map(|(id, partition)| self.urgency(id, partition, now_ms));
-        each.max().unwrap_or(Urgency::Later)
+        each.max().unwrap_or(EntryNeed::Later)
     }
 
-    fn urgency(&self, id: &TopicPartition, partition: &Partition, now_ms: i64) -> Urgency {
+    fn urgency(&self, id: &TopicPartition, partition: &Partition, now_ms: i64) -> EntryNeed {
         if partition.checkpoint.unwritten.is_empty() {
-            return Urgency::Later;
+            return EntryNeed::Later;
         }
         let log_start = match self.link.mirror.partition(id) {
             Some(mirrored) if mirrored.replicator.halted().is_none() => {

@@ -79,11 +79,11 @@ type Job = Box<dyn FnOnce(&mut Session) + Send>;
 /// The readers of a service, shared by its families. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Readers {
-    shared: Arc<Shared>,
+    shared: Arc<SharedPool>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct SharedPool {
     files: FileBudget,
     pool: Mutex<Pool>,
     /// A reader has become idle.
@@ -140,11 +140,11 @@ struct IdleReader {
 impl Readers {
     /// No readers yet. Each reserves the files that it opens from `files`.
     pub fn new(files: FileBudget) -> Readers {
-        Readers { shared: Arc::new(Shared { files, ..Shared::default() }) }
+        Readers { shared: Arc::new(SharedPool { files, ..SharedPool::default() }) }
     }
 }
 
-impl Shared {
+impl SharedPool {
     fn cluster(&self, cluster: &str, side: Side, committed: bool) -> Arc<PooledCluster> {
         let mut pool = self.pool.lock();
         if let Some(known) = pool
@@ -199,7 +199,7 @@ pub(super) struct Reader {
     cluster: Cluster,
     env: Env,
     pooled_cluster: Arc<PooledCluster>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedPool>,
 }
 
 impl Reader {

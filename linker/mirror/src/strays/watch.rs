@@ -53,14 +53,14 @@ enum Poller {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Poll {
+struct WatchRequest {
     offsets: Vec<(TopicPartition, i64)>,
     wait: Duration,
 }
 
-/// Identifies partitions by their indexes in the [`Poll`].
+/// Identifies partitions by their indexes in the [`WatchRequest`].
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct PollResult {
+pub(super) struct WatchResult {
     /// Only those after the requested offsets.
     high_watermarks: Vec<(usize, i64)>,
     error_codes: Vec<(usize, i16)>,
@@ -174,7 +174,7 @@ impl Mirror {
             }
             let offsets =
                 requested.iter().map(|(replicator, offset)| (replicator.id.clone(), *offset)).collect();
-            let request = Poll { offsets, wait: poll };
+            let request = WatchRequest { offsets, wait: poll };
             let polled = match &poller {
                 Poller::InService(connection) => request.send(connection, session).await?,
                 Poller::InWorker(member, channel) => {
@@ -206,17 +206,17 @@ impl Mirror {
     }
 }
 
-impl Poll {
-    async fn send(&self, connection: &Connection, session: &mut Session) -> Result<PollResult, ClientError> {
+impl WatchRequest {
+    async fn send(&self, connection: &Connection, session: &mut Session) -> Result<WatchResult, ClientError> {
         let version = connection.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         let request = self.request(session);
         let response = connection.begin(&request, version).await?.wait_within(RESPONSE_TIMEOUT).await?;
         if session.is_lost(response.error_code) {
-            return Ok(PollResult::default());
+            return Ok(WatchResult::default());
         }
         ClientError::check("Fetch", || connection.address().to_owned(), response.error_code, None)?;
         let throttle = Duration::from_millis(response.throttle_time_ms.max(0) as u64);
-        let mut polled = PollResult { throttle, ..PollResult::default() };
+        let mut polled = WatchResult { throttle, ..WatchResult::default() };
         for (index, data) in session.complete_response(response) {
             polled.bytes += data.records.as_ref().map_or(0, |records| records.len());
             if data.error_code != 0 {
@@ -252,14 +252,14 @@ impl Poll {
 pub(super) struct WatchJob {
     cluster: ClusterRef,
     broker: i32,
-    poll: Poll,
+    poll: WatchRequest,
 }
 
 impl Job for WatchJob {
     const KIND: &'static str = "watch";
-    type Output = PollResult;
+    type Output = WatchResult;
 
-    async fn run(self, mut context: Context) -> Result<PollResult, Failure> {
+    async fn run(self, mut context: Context) -> Result<WatchResult, Failure> {
         let connection = channel_connection(&mut context, &self.cluster, self.broker).await?;
         let polled = self.poll.send(&connection, &mut Session::single()).await?;
         if polled.error_codes.iter().any(|(_, code)| is_denial(*code)) {

@@ -16,7 +16,7 @@ use towpath_linker_base::cluster::shared_query::{PerCluster, SharedQuery, Sharin
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::outage::named;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::workers::Workers;
 use towpath_plans::acls::{Acl, Applications, ClusterAcls, Operation, Usage};
@@ -327,7 +327,7 @@ impl AdmissionWatch {
                 };
                 *self.0.lock() = Some(admission);
                 sharing.age_max = interval / TOPIC_CHECKS_PER_POLL;
-                link.schedule.next(Poll::Cluster, interval).await;
+                link.schedule.next(PollKind::Cluster, interval).await;
             }
         };
         stop.run_until_cancelled(polling).await;

@@ -17,7 +17,7 @@ use super::settings::{self, Configs};
 use crate::link::agreements::{AgreedTopic, AgreedValues};
 use crate::link::retention::intent::Intents;
 use crate::link::topics::durability::SourceDurability;
-use crate::link::topics::sync::{Follow, Selected};
+use crate::link::topics::sync::{Selected, TopicSync};
 
 /// A request that a cluster may reject.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +46,7 @@ struct ConfigWrite {
     what: Option<String>,
 }
 
-impl Follow {
+impl TopicSync {
     /// `target` has the target's topics.
     pub(crate) async fn follow_configs(
         &self,

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::{Alignment, Both};
 use towpath_linker_mirror::partition::replicator::Replicator;
@@ -52,7 +52,7 @@ pub(crate) async fn run(link: Arc<Link>, stop: CancellationToken) {
         if !link.mirror.identical_offsets {
             stop.cancelled().await;
         }
-        while stop.run_until_cancelled(link.schedule.next(Poll::Memory, POLL)).await.is_some() {
+        while stop.run_until_cancelled(link.schedule.next(PollKind::Memory, POLL)).await.is_some() {
             if link.mirrors_both_ways() && !link.is_paused() {
                 stop.run_until_cancelled(Box::pin(link.mirror.pad_origin())).await;
             }
@@ -107,7 +107,7 @@ impl Filling<'_> {
             tokio::select! {
                 () = finishing => {}
                 _ = grown.changed() => {}
-                () = self.link.schedule.next(Poll::Memory, 5 * POLL) => {}
+                () = self.link.schedule.next(PollKind::Memory, 5 * POLL) => {}
                 () = self.stop.cancelled() => {}
             }
         }

@@ -16,7 +16,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_api::SearchesStatus;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::partition::replicator::Replicator;
@@ -117,7 +117,7 @@ pub(super) async fn keep_comparing(link: &Link) {
         if has_failed {
             link.env.sleep(RETRY_AFTER).await;
         } else {
-            link.schedule.next(Poll::Memory, POLL).await;
+            link.schedule.next(PollKind::Memory, POLL).await;
         }
     }
 }

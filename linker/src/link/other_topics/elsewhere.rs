@@ -174,8 +174,8 @@ async fn running_elsewhere(link: &Link) -> Result<BTreeSet<String>, LinkerError>
     let owners = topic_use(&link.source, &link.target, request).await?.owners;
     let claims = owners.into_iter().filter(FamilyOwner::is_running).map(|owner| owner.claim);
     let foreign = claims.filter(|claim| {
-        let own = link.journal.with(|it| it.families.get(&claim.family).map(|record| record.linked.tenure));
-        claim.source_cluster_id == link.source.id && own != Some(claim.tenure)
+        let own = link.journal.with(|it| it.families.get(&claim.family).map(|record| record.linked.term));
+        claim.source_cluster_id == link.source.id && own != Some(claim.term)
     });
     Ok(foreign.map(|claim| claim.family).collect())
 }

@@ -9,7 +9,7 @@ use towpath_plans::topics::restart::{Restart, TargetAction};
 use towpath_wire::client::admin::{ConfigChange, ConfigSource, describe_topic_configs};
 
 use crate::link::configs::settings::MESSAGE_BYTES;
-use crate::link::topics::sync::Follow;
+use crate::link::topics::sync::TopicSync;
 
 /// The size of a batch with a transaction marker. The limit also applies to markers, and Kafka's coordinator does
 /// not retry one that is too large: its transaction would stay open, also on other topics. A producer's batch
@@ -19,8 +19,8 @@ pub(super) const ONLY_MARKERS: &str = "78";
 /// that it had accepted.
 const EFFECTIVE_WITHIN: Duration = Duration::from_secs(2);
 
-impl Follow {
-    /// Ends a [`Follow::reject_writes`] that a crash or a stop has interrupted. The next attempt may never reach
+impl TopicSync {
+    /// Ends a [`TopicSync::reject_writes`] that a crash or a stop has interrupted. The next attempt may never reach
     /// the deletion, and the link does not compare the configs of a topic that awaits its restart.
     pub(super) async fn end_earlier_rejection(
         &self,
@@ -39,7 +39,7 @@ impl Follow {
         Ok(())
     }
 
-    /// The change that ends [`Follow::reject_writes`].
+    /// The change that ends [`TopicSync::reject_writes`].
     pub(super) async fn change_that_admits_writes(&self, name: &str) -> Result<ConfigChange, LinkerError> {
         Ok(match self.own_message_bytes(name).await? {
             // A broker may still describe the value that `end_earlier_rejection` has replaced.

@@ -31,7 +31,7 @@ use super::fence::ONLY_MARKERS;
 use super::write_back::first_mapped_batch;
 use crate::link::topics::adopt::{Content, content, partitions};
 use crate::link::topics::linked::MirrorOwner;
-use crate::link::topics::sync::{Follow, MIRROR_SOURCE_TOPIC, MIRROR_STATE, Selected, WRITTEN_BACK};
+use crate::link::topics::sync::{MIRROR_SOURCE_TOPIC, MIRROR_STATE, Selected, TopicSync, WRITTEN_BACK};
 
 /// With ZooKeeper a deletion takes a moment, and any broker's metadata may be outdated.
 const REPLACED_WITHIN: Duration = Duration::from_secs(15);
@@ -40,7 +40,7 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(15);
 const OFFSETS_DELETED_WITHIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Follow {
+impl TopicSync {
     /// Loads the journal's record of the link's topics. A topic whose restart fails stays unmirrored with an
     /// alarm, because the family's groups and its other topics need the link.
     ///

@@ -26,7 +26,7 @@ use towpath_wire::client::TopicPartition;
 use super::retained::first_retained;
 use crate::link::agreements::UncopiedDeletion;
 use crate::link::alarms::one_for_each_topic;
-use crate::link::topics::sync::Follow;
+use crate::link::topics::sync::TopicSync;
 
 /// A delay raises the alarm after this many topic checks, which is a minute by default.
 const TOPIC_CHECKS_UNTIL_ALARM: u32 = 12;
@@ -70,9 +70,9 @@ struct Obstacle {
 /// The responses of one comparison, by group.
 type PolledGroups = BTreeMap<String, Result<Committed, String>>;
 
-impl Follow {
+impl TopicSync {
     /// Delays deletions for the groups that `journal` has, and records purges in `ledger`.
-    pub(crate) fn with_journal(mut self, journal: Journal, ledger: Ledger) -> Follow {
+    pub(crate) fn with_journal(mut self, journal: Journal, ledger: Ledger) -> TopicSync {
         self.purge_evidence.ledger = Some(ledger);
         self.deletions.journal = Some(journal);
         self

@@ -18,13 +18,13 @@ use towpath_wire::client::TopicPartition;
 use super::purges::deleted_on_source;
 use crate::link::configs::settings::value;
 use crate::link::configs::sync::ComparedTopics;
-use crate::link::topics::sync::Follow;
+use crate::link::topics::sync::TopicSync;
 
 /// A producer move waits for the comparison. The next comparison examines the remaining partitions.
 const EXAMINATION_MAX: Duration = Duration::from_secs(10);
 const NOT_DELETED: &str = "the target has records that the source has deleted";
 
-impl Follow {
+impl TopicSync {
     /// Examines what the source has deleted, and repeats that on the target while the source is active.
     pub(crate) async fn follow_source_deletions(
         &self,

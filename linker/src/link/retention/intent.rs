@@ -15,12 +15,12 @@ use super::retained::limit;
 use crate::link::configs::settings::{Configs, are_set_by_link, value};
 use crate::link::configs::sync::Described;
 use crate::link::topics::adopt::partitions;
-use crate::link::topics::sync::{Follow, Selected};
+use crate::link::topics::sync::{Selected, TopicSync};
 
 /// By topic.
 pub(crate) type Intents = BTreeMap<String, RetentionIntent>;
 
-impl Follow {
+impl TopicSync {
     /// Also corrects the source's inherited values in `described`.
     pub(crate) async fn update_intents(
         &self,

@@ -28,7 +28,7 @@ use towpath_wire::client::{ClientError, TopicPartition};
 use super::intent::Intents;
 use super::retained::{first_retained, limit};
 use crate::link::alarms::with_other_partitions;
-use crate::link::topics::sync::Follow;
+use crate::link::topics::sync::TopicSync;
 
 /// The clusters' clocks differ, so a record counts as expired this much earlier, but by at most 1% of its retention.
 const CLOCK_SKEW_MS: i64 = 60_000;
@@ -74,7 +74,7 @@ pub(super) fn deleted_on_source(replicator: &Replicator, source_start: i64) -> R
     log.start..before.min(log.end)
 }
 
-impl Follow {
+impl TopicSync {
     /// Examines the partitions of these topics in which something has changed.
     ///
     /// # Errors
@@ -229,7 +229,7 @@ impl Follow {
         Ok(self.known_only_copies())
     }
 
-    /// As [`Follow::only_copy_notes`], as of the last comparison.
+    /// As [`TopicSync::only_copy_notes`], as of the last comparison.
     pub(crate) fn known_only_copies(&self) -> Vec<String> {
         let alarms = self.only_copies(|_, _| true);
         alarms.into_iter().map(|alarm| format!("{}; {}", alarm.cause, alarm.fix.text)).collect()

@@ -13,7 +13,7 @@ use towpath_wire::client::{Client, TopicMetadata, TopicPartition};
 use towpath_wire::private::{ADOPTING, TOPIC_USE};
 
 use super::create::{TopicCreator, WantedTopic};
-use super::sync::{Follow, MIRROR_LINK, MIRROR_STATE};
+use super::sync::{MIRROR_LINK, MIRROR_STATE, TopicSync};
 use crate::link::configs::settings::Configs;
 
 const SIZE_LIMIT: &str = "max.message.bytes";
@@ -54,7 +54,7 @@ pub fn is_replaceable(target: &Client, configs: &Configs) -> bool {
     target.supports(TOPIC_USE, 0) && (value(MIRROR_LINK).is_empty() || value(MIRROR_STATE) == ADOPTING)
 }
 
-impl Follow {
+impl TopicSync {
     /// Replaces the target's topic `existing`, which the link cannot use as it is. Returns `false` unless the
     /// topic is empty.
     pub(crate) async fn adopt(

@@ -4,19 +4,19 @@
 use std::collections::BTreeSet;
 
 use towpath_linker_base::error::Side;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_wire::client::admin::{OffsetSpec, list_offsets};
 use towpath_wire::client::{ClientError, TopicPartition};
 use towpath_wire::private::{LinkTopicsRequest, PartitionEnd, TopicsOp};
 
-use super::sync::Follow;
+use super::sync::TopicSync;
 
-impl Follow {
+impl TopicSync {
     /// Checks the awaited offsets periodically, also while the mirror is paused. Never returns.
     pub(super) async fn check_awaited_offsets(&self) {
         let mirror = &self.mirror;
         loop {
-            mirror.schedule.next(Poll::Cluster, mirror.schedule.topic_check()).await;
+            mirror.schedule.next(PollKind::Cluster, mirror.schedule.topic_check()).await;
             if mirror.features.has_mirror_topics
                 && mirror.origin() == Side::Source
                 && let Err(error) = self.check_awaited_once().await

@@ -11,7 +11,7 @@ use towpath_plans::gates::{Durability, DurabilityObserved, TopicDurability};
 use towpath_wire::client::TopicMetadata;
 use towpath_wire::client::admin::{ConfigSource, NewTopic, TopicDefaults, describe_topic_configs};
 
-use super::sync::Follow;
+use super::sync::TopicSync;
 use crate::link::configs::settings::{Configs, MIN_IN_SYNC, TIERING, UNCLEAN_ELECTIONS, is_tiered, value};
 
 /// The usual replication of a production cluster. It stands for an unknown default, and for the object store
@@ -127,7 +127,7 @@ fn durability(replicas: usize, configs: &Configs) -> Durability {
     }
 }
 
-impl Follow {
+impl TopicSync {
     /// Describes `topics` on both clusters. `None` if the target does not rely on replicas.
     ///
     /// # Errors

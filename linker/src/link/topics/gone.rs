@@ -15,7 +15,7 @@ use towpath_plans::topics::identity::{TopicChange, TopicState};
 use towpath_wire::client::ClusterMetadata;
 
 use super::linked::Occasion;
-use super::sync::{Follow, Selected};
+use super::sync::{Selected, TopicSync};
 
 /// How long a topic must be missing to count as deleted, on a cluster that lists others.
 const GONE_FOR: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ impl GoneSince {
     }
 }
 
-impl Follow {
+impl TopicSync {
     /// Halts the linked topics that were deleted on the source, or deleted and re-created.
     pub(super) async fn check_gone(&self, source: &ClusterMetadata) {
         if let Err(error) = Box::pin(self.update_states(Side::Source, source)).await {
@@ -77,7 +77,7 @@ impl Follow {
         self.gone_since.is_missing(topic) || self.linked.changes().contains(topic)
     }
 
-    /// Like [`Follow::check_gone`], for the target. Removes every topic that has changed on either side from `selected`, so that
+    /// Like [`TopicSync::check_gone`], for the target. Removes every topic that has changed on either side from `selected`, so that
     /// the comparison neither creates it again nor alters another topic of its name.
     pub(super) async fn exclude_changed(
         &self,

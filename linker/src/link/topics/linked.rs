@@ -1,7 +1,7 @@
 //! The IDs of the topics that a link was made for, and what each cluster has under their names now.
 //!
 //! The periodic comparison updates the states ([`super::gone`]). An offset is committed only after
-//! [`Follow::observe_changes`], because a topic can be deleted and created again between two comparisons.
+//! [`TopicSync::observe_changes`], because a topic can be deleted and created again between two comparisons.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use towpath_wire::client::admin::describe_topic_configs;
 use towpath_wire::client::{ClusterMetadata, TopicMetadata};
 use uuid::Uuid;
 
-use super::sync::{Follow, MIRROR_LINK, MIRROR_SOURCE_CLUSTER};
+use super::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, TopicSync};
 
 pub(crate) const BOTH_SIDES: &[Side] = &[Side::Source, Side::Target];
 
@@ -179,7 +179,7 @@ pub(crate) fn topic_state(
     }
 }
 
-impl Follow {
+impl TopicSync {
     /// Queries `sides` for these topics. For any other side, the result has the states of the last comparison.
     ///
     /// # Errors
@@ -220,7 +220,7 @@ impl Follow {
         try_join_all(requests).await
     }
 
-    /// Evaluates the result of [`Follow::list_topics`].
+    /// Evaluates the result of [`TopicSync::list_topics`].
     ///
     /// # Errors
     /// The state of a topic is unknown.

@@ -15,7 +15,7 @@ use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata, TopicPartitio
 use uuid::Uuid;
 
 use super::adopt::{Content, content};
-use super::sync::Follow;
+use super::sync::TopicSync;
 use crate::link::retention::retained::first_retained;
 
 /// Why the link cannot mirror `partitions` partitions into an existing topic of a Kafka target. `None` if the
@@ -43,7 +43,7 @@ pub async fn occupied(
         .then(|| "an ordinary topic with records".to_owned()))
 }
 
-impl Follow {
+impl TopicSync {
     /// Gives a new replicator the map that its partition has, or a new one if it needs one.
     pub(super) fn attach_map(&self, replicator: &Replicator, target_id: Uuid) {
         let (mirror, id) = (&self.mirror, &replicator.id);

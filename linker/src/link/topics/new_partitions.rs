@@ -8,13 +8,13 @@ use towpath_plans::topics::identity::{ChangedTopic, TopicState};
 use towpath_wire::client::{ClusterMetadata, TopicPartition};
 
 use super::linked::{BOTH_SIDES, topic_state};
-use super::sync::Follow;
+use super::sync::TopicSync;
 
 /// How long a command waits for the mirror to add new partitions.
 pub(crate) const NEW_PARTITIONS_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Follow {
+impl TopicSync {
     /// The clusters whose new partitions the link mirrors.
     pub(crate) fn followed_sides(&self) -> &'static [Side] {
         match self.mirror.origin() {

@@ -2,7 +2,7 @@
 //! identity.
 //!
 //! Compares both clusters every few seconds, and immediately when a broker fails or rejects a partition.
-//! Differences are listed by [`Follow::differences`]; a change that would make the mirror wrong halts its
+//! Differences are listed by [`TopicSync::differences`]; a change that would make the mirror wrong halts its
 //! partitions. [`super::write_back`] compares while producers write to the target. In both directions,
 //! [`towpath_plans::changes`] decides which side follows a change.
 
@@ -19,7 +19,7 @@ use towpath_api::Difference;
 use towpath_linker_base::cluster::removal::alter_topic;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_mirror::partition::replicator::{CopiedLog, Direction, HaltKind, Replicator};
 use towpath_linker_mirror::{Mirror, MirroredPartition, SourceTopic};
 use towpath_plans::alarms::{Alarm, AlarmKind};
@@ -86,7 +86,7 @@ fn matches_whole(pattern: &regex::Regex, name: &str) -> bool {
 }
 
 /// Keeps the topics of one link in sync.
-pub struct Follow {
+pub struct TopicSync {
     pub(crate) mirror: Arc<Mirror>,
     selection: TopicSelection,
     omitted: Omitted,
@@ -132,10 +132,10 @@ impl TopicProblem {
     }
 }
 
-impl Follow {
+impl TopicSync {
     /// `moved` is the journal's record of the producers, if they have ever moved.
-    pub fn new(mirror: Arc<Mirror>, selection: TopicSelection, moved: Option<ProducersMove>) -> Follow {
-        Follow {
+    pub fn new(mirror: Arc<Mirror>, selection: TopicSelection, moved: Option<ProducersMove>) -> TopicSync {
+        TopicSync {
             mirror,
             selection,
             omitted: Omitted::default(),
@@ -163,29 +163,29 @@ impl Follow {
     }
 
     /// Continues with the creator of an earlier attempt to start the link.
-    pub fn with_creator(self, creator: Arc<TopicCreator>) -> Follow {
-        Follow { creator, ..self }
+    pub fn with_creator(self, creator: Arc<TopicCreator>) -> TopicSync {
+        TopicSync { creator, ..self }
     }
 
     /// Keeps the configs that the clusters agree on in the store, instead of only in memory.
-    pub(crate) fn with_agreed(self, agreed: Stored<AgreedTopics>) -> Follow {
-        Follow { agreed, ..self }
+    pub(crate) fn with_agreed(self, agreed: Stored<AgreedTopics>) -> TopicSync {
+        TopicSync { agreed, ..self }
     }
 
     /// Claims each topic of a Kafka target before it is mirrored.
-    pub fn with_claims(self, claims: TopicClaims) -> Follow {
+    pub fn with_claims(self, claims: TopicClaims) -> TopicSync {
         let claims = (!self.mirror.features.has_mirror_topics).then_some(claims);
-        Follow { claims, ..self }
+        TopicSync { claims, ..self }
     }
 
     /// Shares the listings of the source with its other families.
-    pub fn with_lister(self, lister: Arc<TopicLister>) -> Follow {
-        Follow { lister, ..self }
+    pub fn with_lister(self, lister: Arc<TopicLister>) -> TopicSync {
+        TopicSync { lister, ..self }
     }
 
     /// Begins each new mirror partition after its omitted records.
-    pub fn with_omitted(self, omitted: Omitted) -> Follow {
-        Follow { omitted, ..self }
+    pub fn with_omitted(self, omitted: Omitted) -> TopicSync {
+        TopicSync { omitted, ..self }
     }
 
     /// Differences that the last comparison found, with what was done about them.
@@ -247,7 +247,7 @@ impl Follow {
             *self.unstretched_due.lock() = may_stretch.then(|| self.mirror.env.next_tick(interval));
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.schedule.next(Poll::Cluster, interval), if may_stretch => urgency = Urgency::Periodic,
+                () = self.mirror.schedule.next(PollKind::Cluster, interval), if may_stretch => urgency = Urgency::Periodic,
                 () = self.mirror.env.sleep_until_tick(interval), if !may_stretch => urgency = Urgency::Periodic,
                 // When a broker fails, many partitions request a comparison at once.
                 () = self.mirror.metadata_refresh_requested() => {

@@ -10,10 +10,10 @@ use towpath_plans::changes::{Change, Response, respond};
 use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::create_partitions;
 
-use super::sync::{Follow, Selected, TopicProblem};
+use super::sync::{Selected, TopicProblem, TopicSync};
 use crate::link::retention::purges::relink_steps;
 
-impl Follow {
+impl TopicSync {
     /// Returns the topics whose partitions the source still lacks.
     pub(super) async fn follow_target_partitions(
         &self,

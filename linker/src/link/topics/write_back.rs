@@ -12,14 +12,14 @@ use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{LinkTopicState, LinkTopicsRequest, PartitionEnd, TopicsOp, Writes};
 
-use super::sync::{Follow, Selected, TopicProblem};
+use super::sync::{Selected, TopicProblem, TopicSync};
 use crate::link::configs::settings::wanted_back;
 use crate::link::configs::sync::Described;
 
 /// For this many topic checks after a cutover, a broker with outdated metadata may report the earlier side.
 const CHECKS_UNTIL_KNOWN: u64 = 6;
 
-impl Follow {
+impl TopicSync {
     /// Records that the producers have moved, or are about to move.
     pub fn set_moved(&self, moved: ProducersMove) {
         *self.moved.lock() = Some(moved);
@@ -120,7 +120,7 @@ impl Follow {
         Ok(left)
     }
 
-    /// A service on a copy of the store has the same tenure. After its producer rollback, it mirrors each record
+    /// A service on a copy of the store has the same term. After its producer rollback, it mirrors each record
     /// that this service writes back, so the records would circulate.
     fn halt_if_rolled_back(&self, moved: &ProducersMove, topics: &[LinkTopicState]) {
         let known_ms = moved.since_ms + (CHECKS_UNTIL_KNOWN * self.mirror.limits.topic_check_ms) as i64;

@@ -26,7 +26,7 @@ pub(super) fn offsets_of(positions: Vec<Position>) -> Offsets {
 }
 
 /// See [`PolledOffsets`].
-pub(super) struct Poll {
+pub(super) struct OffsetsPoll {
     pub active_side: Side,
     pub active: Offsets,
     pub copies: Offsets,
@@ -68,7 +68,7 @@ impl CopyWatch {
     pub(super) async fn observe(
         &mut self,
         group: &LinkedGroup,
-        poll: Poll,
+        poll: OffsetsPoll,
     ) -> Result<Vec<TopicPartition>, LinkerError> {
         let changes = self.changes(group, &poll);
         let mut topics: BTreeMap<(Side, String), Option<Uuid>> = BTreeMap::new();
@@ -119,7 +119,7 @@ impl CopyWatch {
         Ok(rewritten)
     }
 
-    fn changes(&mut self, group: &LinkedGroup, poll: &Poll) -> Vec<(LinkedPartition, OffsetChange)> {
+    fn changes(&mut self, group: &LinkedGroup, poll: &OffsetsPoll) -> Vec<(LinkedPartition, OffsetChange)> {
         let record = group.record();
         let mut earlier = std::mem::take(&mut self.histories);
         if std::mem::replace(&mut self.attempt, record.attempt) != record.attempt {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use towpath_api::{ClientInstance, GroupRedeploy, PositionSeen};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::outage::named;
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::route::{forwarded, is_forwarded};
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
@@ -66,7 +66,7 @@ impl LinkedGroup {
                 env.sleep(CONFIRM_INTERVAL).await;
             } else if self.has_nothing_to_confirm() {
                 // Only a move of this family changes that, and a move ends the longer wait of a resting mirror.
-                self.link.schedule.next(Poll::Memory, CONFIRM_ALL_INTERVAL).await;
+                self.link.schedule.next(PollKind::Memory, CONFIRM_ALL_INTERVAL).await;
             } else {
                 env.sleep(CONFIRM_ALL_INTERVAL).await;
             }

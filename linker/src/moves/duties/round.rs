@@ -13,7 +13,7 @@ use towpath_plans::transition::{GroupMove, GroupState, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
-use super::copy_watch::{CopyWatch, Poll, offsets_of};
+use super::copy_watch::{CopyWatch, OffsetsPoll, offsets_of};
 use super::poll::{GroupPoll, Polled};
 use crate::link::topics::linked::BOTH_SIDES;
 use crate::moves::group::LinkedGroup;
@@ -201,7 +201,7 @@ impl<'a> Rounds<'a> {
             }
         }
         let Some(read) = group.source.take_copies_read() else { return Ok(()) };
-        let poll = Poll {
+        let poll = OffsetsPoll {
             active_side: Side::Target,
             active: offsets_of(positions_of(state)),
             copies: offsets_of(read.found),
@@ -232,7 +232,7 @@ impl<'a> Rounds<'a> {
         let changes = group.topics.known_changes();
         read.retain(|id, _| !changes.contains(&id.topic));
         group.findings.retain_untranslated(Side::Source, |id| read.contains_key(id));
-        let poll = Poll {
+        let poll = OffsetsPoll {
             active_side: Side::Source,
             active: read.iter().map(|(id, at)| (id.clone(), at.offset)).collect(),
             copies: offsets_of(positions_of(state)),

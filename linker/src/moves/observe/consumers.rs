@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_groups::memberless::{Commits, Poll, watch_time};
+use towpath_linker_groups::memberless::{CommitPoll, Commits, watch_time};
 use towpath_linker_groups::members::Members;
 use towpath_linker_groups::route::positions_of;
 use towpath_linker_groups::seats::is_seat_member;
@@ -82,7 +82,7 @@ impl Observer<'_> {
         // Until the whole group has moved, the link itself commits there.
         let is_synced = record.route() != Route::Target || record.share.or(record.share_before).is_some();
         let commits = &mut *self.commits.lock();
-        commits.target.record(Poll {
+        commits.target.record(CommitPoll {
             requested,
             received: self.link.env.elapsed(),
             has_members: is_synced || !state.members.is_empty(),
@@ -101,7 +101,7 @@ impl Observer<'_> {
     ) {
         let is_watched = self.source.is_watched();
         let commits = &mut *self.commits.lock();
-        commits.source.record(Poll {
+        commits.source.record(CommitPoll {
             requested,
             received: self.link.env.elapsed(),
             // Towpath commits too, while it holds, fences or watches the group.

@@ -30,7 +30,7 @@ impl KafkaMigration {
             holds_members: true,
             written_back: Vec::new(),
             earlier_migrations: 0,
-            tenure: Default::default(),
+            term: Default::default(),
             omitted: Default::default(),
         };
         journal.append(Entry::Linked(Box::new(linked))).await.unwrap();

@@ -184,7 +184,7 @@ async fn a_running_link_halts_with_an_alarm_when_a_rival_claims_its_topic_on_eit
         let estate = estate(true, true).await;
         link(&estate.service).await;
         let mut other = claim(&estate.target).await;
-        other.owner.tenure = "1-other".into();
+        other.owner.term = "1-other".into();
         if side == Side::Source {
             let listed = estate.source.client.metadata(&[TOPIC]).await.unwrap();
             other.topic_id = listed.topics[TOPIC].topic_id.to_string();
@@ -247,7 +247,7 @@ async fn a_running_link_halts_when_later_links_close_a_ring() {
     let mut closing = claim(&estate.source).await;
     closing.topic_id = third.client.metadata(&[TOPIC]).await.unwrap().topics[TOPIC].topic_id.to_string();
     closing.owner.source_cluster_id = estate.target.client.cluster_id();
-    closing.owner.tenure = "1-other".into();
+    closing.owner.term = "1-other".into();
     commit(&third, closing).await;
     assert!(estate.halted().await.contains("also mirrors"));
     from_third.close().await;

@@ -87,7 +87,7 @@ async fn a_family_that_an_earlier_version_has_reopened_is_completed_again_at_the
     let cancelled = world.family_in(Phase::Cancelled).await;
     world.run("link", &cancelled, &cancelled.link(|_| {})).await.unwrap();
     let mut reopened = linked(&world, &family);
-    reopened.tenure.generation += 1;
+    reopened.term.generation += 1;
     world.estate.service.journal().append(Entry::Linked(Box::new(reopened))).await.unwrap();
     world.run("link", &family, &family.link(|_| {})).await.unwrap();
 

@@ -61,7 +61,7 @@ impl Rehearsal {
     async fn link_as_earlier_version(&self, world: &World) {
         let journal = world.estate.service.journal();
         let mut linked = journal.with(|it| it.families[&self.shared.name].linked.clone());
-        linked.tenure.generation += 1;
+        linked.term.generation += 1;
         journal.append(Entry::Linked(Box::new(linked))).await.unwrap();
         world.run("link", &self.shared, &self.shared_link(&self.shared.name)).await.unwrap();
     }

@@ -35,14 +35,14 @@ const BURSTS_PER_SECOND: u64 = 2;
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub struct Shared {
+pub struct Observed {
     pub history: History,
     /// Acknowledgements by producer, and deliveries by group.
     pub progress: BTreeMap<&'static str, usize>,
 }
 
 pub struct Traffic {
-    pub shared: Arc<Mutex<Shared>>,
+    pub shared: Arc<Mutex<Observed>>,
     producers: JoinSet<Result<()>>,
     readers: JoinSet<Result<()>>,
     stop_producers: CancellationToken,
@@ -56,7 +56,7 @@ impl Traffic {
         folder: &Path,
     ) -> Result<Traffic> {
         let progress = PRODUCERS.into_iter().chain([family::GROUP, GROUP]).map(|name| (name, 0)).collect();
-        let shared = Arc::new(Mutex::new(Shared { progress, ..Shared::default() }));
+        let shared = Arc::new(Mutex::new(Observed { progress, ..Observed::default() }));
         let (mut producers, mut readers, stop) = (JoinSet::new(), JoinSet::new(), CancellationToken::new());
         for name in PRODUCERS {
             let mut properties = request_timeout(name);
@@ -133,7 +133,7 @@ async fn run_producer(
     name: &'static str,
     mut client: Client,
     settings: CrashSettings,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<Observed>>,
     stop: CancellationToken,
 ) -> Result<()> {
     let topic_of = |n: u64| TOPICS[n as usize % TOPICS.len()];
@@ -176,7 +176,7 @@ async fn run_consumer(
     group: &'static str,
     mut client: Client,
     is_on_target: bool,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<Observed>>,
 ) -> Result<()> {
     while let Some(event) = client.listen().await? {
         let mut shared = shared.lock();
@@ -199,7 +199,7 @@ async fn run_consumer(
 
 /// Polls the committed offsets of all groups, and the high watermarks of [`TOPIC`]. Requests fail during
 /// faults.
-async fn observe(client: client::Client, partitions: i32, shared: Arc<Mutex<Shared>>) -> Result<()> {
+async fn observe(client: client::Client, partitions: i32, shared: Arc<Mutex<Observed>>) -> Result<()> {
     let partitions: Vec<_> = (0..partitions).map(|index| TopicPartition::new(TOPIC, index)).collect();
     loop {
         let floors = shared.lock().history.floors.clone();

@@ -47,11 +47,11 @@ enum Fault {
 
 pub struct Proxy {
     port: Port,
-    shared: Arc<Shared>,
+    shared: Arc<ProxyState>,
     _running: DropGuard,
 }
 
-struct Shared {
+struct ProxyState {
     broker: SocketAddr,
     own_port: u16,
     is_apache_kafka: bool,
@@ -64,7 +64,7 @@ impl Proxy {
     pub async fn start(broker: &str, settings: &CrashSettings) -> Result<Proxy> {
         let port = Port::reserve()?;
         let listener = TcpListener::bind(port.address()).await?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProxyState {
             broker: broker.parse().context("the broker's address")?,
             own_port: port.number(),
             is_apache_kafka: settings.kafka.is_some(),
@@ -86,7 +86,7 @@ impl Proxy {
     }
 }
 
-impl Hooks for Shared {
+impl Hooks for ProxyState {
     const PIPELINES: bool = true;
 
     async fn on_request(
@@ -119,7 +119,7 @@ impl Hooks for Shared {
     }
 }
 
-impl Shared {
+impl ProxyState {
     fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) {
         tokio::spawn(self.stopped.clone().run_until_cancelled_owned(task));
     }

@@ -64,7 +64,7 @@ pub fn groups() -> BTreeSet<&'static str> {
 }
 
 #[derive(Default)]
-struct Shared {
+struct Observed {
     history: History,
     commits: BTreeMap<&'static str, usize>,
     /// Why a worker could not continue.
@@ -73,7 +73,7 @@ struct Shared {
 
 /// The running workers. They stop when this value is dropped.
 pub struct Workers {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<Observed>>,
     tasks: TaskTracker,
     running: Option<DropGuard>,
 }
@@ -83,7 +83,7 @@ impl Workers {
         let on_cluster = settings.brokers > 1;
         let roles = ROLES.into_iter().filter(|role| on_cluster || !matches!(role.library, Library::Java));
         let commits = roles.clone().map(|role| (role.name, 0)).collect();
-        let shared = Arc::new(Mutex::new(Shared { commits, ..Shared::default() }));
+        let shared = Arc::new(Mutex::new(Observed { commits, ..Observed::default() }));
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let running = Some(stop.clone().drop_guard());
         let producers = roles.clone().filter(|role| !role.is_loop).count() as u64;
@@ -162,7 +162,7 @@ impl Workers {
     }
 }
 
-impl Shared {
+impl Observed {
     fn check(&self) -> Result<()> {
         match &self.failure {
             Some(failure) => bail!("{failure}"),
@@ -179,7 +179,7 @@ pub struct Worker {
     pub on_cluster: bool,
     pause_max_ms: u64,
     pub env: Env,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<Observed>>,
     stop: CancellationToken,
 }
 

@@ -6,12 +6,12 @@ use super::{Accepted, TopicAppends};
 use crate::api::dispatch::Call;
 use crate::client::{Produced, ProducesInFlight};
 use crate::request::produce::ProduceData;
-use crate::storage::Urgency;
+use crate::storage::FlushReason;
 
 /// Counts a request as in flight until it is dropped.
 pub(super) struct Awaited {
     /// `None` unless this request has blocked its producer.
-    pub urgency: Option<Urgency>,
+    pub urgency: Option<FlushReason>,
     produces: ProducesInFlight,
     env: Env,
 }

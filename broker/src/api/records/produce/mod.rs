@@ -50,7 +50,7 @@ use crate::principal::Principal;
 use crate::request::produce::{PartitionData, ProduceData, TopicRef};
 use crate::server::{Answer, CloseReason, Response, head};
 use crate::state::BrokerState;
-use crate::storage::Urgency;
+use crate::storage::FlushReason;
 
 /// Versions up to this one may carry message formats v0 and v1; later ones carry v2 only.
 const OLD_FORMATS_VERSION_MAX: i16 = 2;
@@ -537,7 +537,7 @@ async fn await_durable(
         {
             Ok(Ok(Acknowledged { response, end, wal_end, throttle_ms: asked })) => {
                 if let Some(wal_end) = wal_end {
-                    partition.shared.wal.expedite(wal_end, Urgency::Transaction);
+                    partition.shared.wal.expedite(wal_end, FlushReason::Transaction);
                     match timeout(limit, partition.logged(wal_end)).await {
                         Ok(Ok(())) => {}
                         Ok(Err(error)) => return failed(error.into()),

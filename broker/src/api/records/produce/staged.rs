@@ -16,7 +16,7 @@ use crate::acl::{Operation, Resource};
 use crate::api::dispatch::Call;
 use crate::request::produce::{PartitionData, ProduceData, TopicData, TopicRef};
 use crate::state::BrokerState;
-use crate::storage::Urgency;
+use crate::storage::FlushReason;
 use crate::zones::message::Blob;
 use crate::zones::placement;
 use crate::zones::staging::Head;
@@ -95,9 +95,9 @@ impl Remote {
     }
 
     /// Queues each part for its owner.
-    pub fn stage(self, call: &Call, urgency: Option<Urgency>) -> Staged {
+    pub fn stage(self, call: &Call, urgency: Option<FlushReason>) -> Staged {
         let sent = self.by_owner.into_iter().map(|(owner, (data, records))| {
-            let urgency = data.transactional_id.as_ref().map(|_| Urgency::Transaction).or(urgency);
+            let urgency = data.transactional_id.as_ref().map(|_| FlushReason::Transaction).or(urgency);
             let head = Head { sender: call.sender(), data, urgency };
             call.broker.zones.stage(owner, &head, records, &call.client.staging_failed)
         });
@@ -134,7 +134,7 @@ impl Staged {
 pub(crate) async fn append_staged(
     call: Call,
     request: ProduceData,
-    urgency: Option<Urgency>,
+    urgency: Option<FlushReason>,
     records: Bytes,
     turn: DropGuard,
 ) -> Option<Blob> {

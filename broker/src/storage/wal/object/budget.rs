@@ -26,7 +26,7 @@ const TIMED_PUTS: usize = 64;
 
 /// Why queued records should not wait for the next regular put, from the weakest reason to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Urgency {
+pub enum FlushReason {
     /// A producer has reached its limit of requests in flight, but can keep up with larger batches. It may
     /// use half of the reserve.
     Blocked,
@@ -85,22 +85,22 @@ impl PutBudget {
     }
 
     /// The earliest time of the next put.
-    pub fn next_put_at(&self, urgency: Option<Urgency>) -> Duration {
+    pub fn next_put_at(&self, urgency: Option<FlushReason>) -> Duration {
         let regular = self.regular.allows_at(BURST);
         match urgency {
             None => regular,
-            Some(Urgency::Blocked) => regular.min(self.reserve.allows_at(RESERVE / 2)),
-            Some(Urgency::Backlog) => regular.min(self.reserve.allows_at(RESERVE)),
-            Some(Urgency::Transaction | Urgency::Immediate) => Duration::ZERO,
+            Some(FlushReason::Blocked) => regular.min(self.reserve.allows_at(RESERVE / 2)),
+            Some(FlushReason::Backlog) => regular.min(self.reserve.allows_at(RESERVE)),
+            Some(FlushReason::Transaction | FlushReason::Immediate) => Duration::ZERO,
         }
     }
 
     /// Counts a put that begins now. Returns whether the budget is limiting the producer that has waited for
     /// it.
-    pub fn spend(&mut self, now: Duration, urgency: Option<Urgency>) -> bool {
+    pub fn spend(&mut self, now: Duration, urgency: Option<FlushReason>) -> bool {
         self.regular.spend(now);
         self.reserve.spend(now);
-        let is_delayed = urgency == Some(Urgency::Backlog) && self.next_put_at(urgency) > now;
+        let is_delayed = urgency == Some(FlushReason::Backlog) && self.next_put_at(urgency) > now;
         self.delayed_backlogs = match is_delayed {
             true => (self.delayed_backlogs + 1).min(LIMITING_PUTS),
             false => self.delayed_backlogs.saturating_sub(1),
@@ -159,7 +159,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     /// Puts as often as the budget and a round trip of 20 ms allow. Returns the number of puts.
-    fn run(budget: &mut PutBudget, hours: std::ops::Range<u32>, urgency: Option<Urgency>) -> u32 {
+    fn run(budget: &mut PutBudget, hours: std::ops::Range<u32>, urgency: Option<FlushReason>) -> u32 {
         let (mut now, mut puts) = (HOUR * hours.start, 0);
         while now < HOUR * hours.end {
             budget.spend(now, urgency);
@@ -181,17 +181,17 @@ mod tests {
     fn the_reserve_is_bounded_refills_under_load_and_only_a_delayed_backlog_raises_the_alarm() {
         // $60 a month are 16,457 puts an hour.
         let budget = &mut PutBudget::new(StorageConfig::default().batching(None, Format::V1));
-        assert!(run(budget, 0..1, Some(Urgency::Blocked)).abs_diff(16_457 * (1 + 3)) < 5);
+        assert!(run(budget, 0..1, Some(FlushReason::Blocked)).abs_diff(16_457 * (1 + 3)) < 5);
         assert!(!budget.is_limiting(HOUR));
-        assert!(run(budget, 1..2, Some(Urgency::Backlog)).abs_diff(16_457 * (1 + 3)) < 5);
+        assert!(run(budget, 1..2, Some(FlushReason::Backlog)).abs_diff(16_457 * (1 + 3)) < 5);
         assert!(budget.is_limiting(2 * HOUR));
-        assert_eq!(run(budget, 2..3, Some(Urgency::Transaction)), 50 * 3_600);
+        assert_eq!(run(budget, 2..3, Some(FlushReason::Transaction)), 50 * 3_600);
         assert_eq!(run(budget, 3..15, None), 4 * 12 * 3_600);
         assert!((budget.reserve_ratio(15 * HOUR) - 0.25).abs() < 0.001 && !budget.is_limiting(15 * HOUR));
 
         let latency = StorageConfig { wal_batching_delay_ms: Some(250), ..StorageConfig::default() };
         let budget = &mut PutBudget::new(latency.batching(None, Format::V1));
-        assert_eq!(run(budget, 0..2, Some(Urgency::Backlog)), 50 * 2 * 3_600);
+        assert_eq!(run(budget, 0..2, Some(FlushReason::Backlog)), 50 * 2 * 3_600);
         assert!(!budget.is_limiting(2 * HOUR));
     }
 }

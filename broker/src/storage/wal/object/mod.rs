@@ -50,8 +50,8 @@ use towpath_env::{Env, Problem};
 use towpath_wire::private::WalStatus;
 use uuid::Uuid;
 
+pub use self::budget::FlushReason;
 pub(crate) use self::budget::PutBudget;
-pub use self::budget::Urgency;
 use self::collect::{Chain, Collector};
 use self::guard::Guard;
 use self::recover::recover;

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 use towpath_env::{Env, Problem};
 
-use super::budget::{PutBudget, Urgency};
+use super::budget::{FlushReason, PutBudget};
 use super::collect::Trimmed;
 use super::guard::Guard;
 use super::slot::{self, Content, Slot, SlotId};
@@ -164,14 +164,15 @@ impl Writer {
                 return Ok(None);
             }
             let full = queue.waiting_bytes >= self.bounds.group_bytes_max;
-            let urgency = if closing { Some(Urgency::Immediate) } else { queue.urgency(self.next_sequence) };
+            let urgency =
+                if closing { Some(FlushReason::Immediate) } else { queue.urgency(self.next_sequence) };
             let mut budget = self.budget.lock();
             let mut due = budget.next_put_at(urgency);
             let overlapping_max = match urgency {
-                Some(Urgency::Immediate) => usize::MAX,
+                Some(FlushReason::Immediate) => usize::MAX,
                 // A step must not wait for the put of the step before it. More overlap would only raise the
                 // cost.
-                Some(Urgency::Transaction) => 1,
+                Some(FlushReason::Transaction) => 1,
                 _ => 0,
             };
             if self.in_flight.len() > overlapping_max && !full {
@@ -242,7 +243,7 @@ impl Writer {
         self.not_fenced(began, ended).await?;
         let Some(group) = self.in_flight.pop_front() else { return Ok(()) };
         let urgency = self.shared.queue.lock().urgency(self.synced_below);
-        if urgency == Some(Urgency::Backlog) {
+        if urgency == Some(FlushReason::Backlog) {
             self.refill_until = ended + self.budget.lock().put_time().unwrap_or_default() / 2;
         }
         self.synced_below = group.end_sequence;

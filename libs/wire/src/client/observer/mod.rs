@@ -70,10 +70,10 @@ impl Urgency {
 
 /// The observer of one cluster. Its connections close when its last client is dropped.
 #[derive(Default)]
-pub struct ClusterObserver(Mutex<Weak<Shared>>);
+pub struct ClusterObserver(Mutex<Weak<SharedObserver>>);
 
 /// Only members refer to it, so its reference count is their number.
-struct Shared {
+struct SharedObserver {
     /// Sends the batches.
     client: Client,
     batchers: Batchers,
@@ -150,7 +150,7 @@ async fn sleep_without_own_delays(env: &Env, timeout: Duration) {
 
 /// A client's part of the observer.
 pub(super) struct Member {
-    shared: Arc<Shared>,
+    shared: Arc<SharedObserver>,
     lane: usize,
     own_batchers: Batchers,
     /// The number of [`OwnConnections`] guards.
@@ -161,7 +161,7 @@ impl ClusterObserver {
     /// All clients of an observer must have the same configuration.
     pub fn add(&self, client: &Client) {
         let mut current = self.0.lock();
-        let shared = current.upgrade().unwrap_or_else(|| Arc::new(Shared::new(client)));
+        let shared = current.upgrade().unwrap_or_else(|| Arc::new(SharedObserver::new(client)));
         *current = Arc::downgrade(&shared);
         let lane = Arc::strong_count(&shared) / CLIENTS_PER_LANE % LANES_MAX;
         client.inner.observer.get_or_init(|| Member {
@@ -173,8 +173,8 @@ impl ClusterObserver {
     }
 }
 
-impl Shared {
-    fn new(first: &Client) -> Shared {
+impl SharedObserver {
+    fn new(first: &Client) -> SharedObserver {
         let known = ClusterMetadata {
             cluster_id: first.cluster_id(),
             brokers: first.brokers().into_iter().map(|broker| (broker.id, broker)).collect(),
@@ -191,7 +191,7 @@ impl Shared {
         for _ in 0..LANES_MAX {
             lanes.push(Lanes { short: new_lane(), slow: new_lane(), probes: new_lane() });
         }
-        Shared { client: new_client().without_retries(), batchers: Batchers::new(), lanes }
+        SharedObserver { client: new_client().without_retries(), batchers: Batchers::new(), lanes }
     }
 }
 

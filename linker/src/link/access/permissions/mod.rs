@@ -35,7 +35,7 @@ use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::cluster::acls::deny_acls;
 use towpath_linker_base::cluster::forwarding::secure_group_forwarding;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::schedule::Poll;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_mirror::Mirror;
 
 use self::allowed::Allowed;
@@ -276,7 +276,7 @@ impl Rights {
             let check = self.mirror.schedule.topic_check();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.schedule.next(Poll::Cluster, check * TOPIC_CHECKS_PER_POLL), if complete => {}
+                () = self.mirror.schedule.next(PollKind::Cluster, check * TOPIC_CHECKS_PER_POLL), if complete => {}
                 () = env.sleep_until_tick(check), if !complete => {}
                 () = self.mirror.refused(), if complete => {}
             }

@@ -16,13 +16,13 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::partition::replicator::Replicator;
 use towpath_plans::gates::shell_word;
 use towpath_plans::topic_claims::{
-    APPLICANTS_GROUP, CLAIMS_GROUP, Claim, ClaimState, Owner, Step, TopicUse, concluded, next_step,
+    APPLICANTS_GROUP, CLAIMS_GROUP, Claim, ClaimState, Claimant, Step, TopicUse, concluded, next_step,
 };
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit};
 use towpath_wire::client::{Client, ClientError, ClusterMetadata, To, TopicPartition};
 
 pub(crate) use self::opposing::{chained_topics, opposed_by, opposing_links};
-use super::sync::{Follow, Selected, TopicProblem};
+use super::sync::{Selected, TopicProblem, TopicSync};
 
 /// Kafka stores the metadata of this offset too, but the admin client and the lag monitors that use OffsetFetch
 /// omit the partition. Any real offset would add a false lag to their sums.
@@ -131,7 +131,7 @@ pub(crate) fn unmark_command(topic: &str) -> String {
 }
 
 /// The message and the fix for a topic that another link owns. `source_id` is that of the rejected link.
-pub(crate) fn owned_by(topic: &str, owner: &Owner, source_id: &str) -> (String, String) {
+pub(crate) fn owned_by(topic: &str, owner: &Claimant, source_id: &str) -> (String, String) {
     let message = format!("topic {topic} on the target belongs to {owner}");
     let release = release_command(topic);
     if owner.source_cluster_id == source_id {
@@ -162,9 +162,9 @@ struct Wanted {
 enum Outcome {
     Owned,
     /// This other link mirrors to the topic too.
-    Shared(Owner),
+    Shared(Claimant),
     /// This service runs the same link on another copy of the store.
-    Duplicated(Owner),
+    Duplicated(Claimant),
     /// The target has rejected the claim. The time of the next attempt is on the monotonic clock.
     Unclaimed {
         retry_at: Duration,
@@ -178,12 +178,12 @@ struct Attempt {
 
 /// The claims of one link.
 pub struct TopicClaims {
-    own: Owner,
+    own: Claimant,
     journal: Journal,
     attempts: Mutex<BTreeMap<String, Attempt>>,
     /// The topics whose claims on the source were read after their last attempt, each with the link that
     /// mirrors it in the opposite direction.
-    opponents: Mutex<BTreeMap<String, Option<Owner>>>,
+    opponents: Mutex<BTreeMap<String, Option<Claimant>>>,
     /// [`Claim::upstream`] of the topics that another link mirrors to the source.
     upstreams: Mutex<BTreeMap<String, Vec<String>>>,
     /// The topics whose claims have named this process. Until then, a later process in a claim may be the
@@ -192,7 +192,7 @@ pub struct TopicClaims {
 }
 
 impl TopicClaims {
-    pub(crate) fn new(own: Owner, journal: Journal) -> TopicClaims {
+    pub(crate) fn new(own: Claimant, journal: Journal) -> TopicClaims {
         TopicClaims {
             own,
             journal,
@@ -203,7 +203,7 @@ impl TopicClaims {
         }
     }
 
-    fn owned_error(&self, topic: &str, owner: &Owner) -> LinkerError {
+    fn owned_error(&self, topic: &str, owner: &Claimant) -> LinkerError {
         let (problem, fix) = owned_by(topic, owner, &self.own.source_cluster_id);
         LinkerError::Answer { side: Side::Target, problem, fix }
     }
@@ -268,7 +268,7 @@ impl TopicClaims {
         &self,
         target: &Client,
         open: &mut BTreeMap<String, Wanted>,
-        lost: &mut BTreeMap<String, Owner>,
+        lost: &mut BTreeMap<String, Claimant>,
     ) -> Result<(), ClientError> {
         let found = read_claims(target, CLAIMS_GROUP, Some(open.keys().cloned().collect())).await?;
         let mut applications = ClaimsByTopic::new();
@@ -336,7 +336,7 @@ impl TopicClaims {
     }
 }
 
-impl Follow {
+impl TopicSync {
     /// The selected topics that exist on the target, and that the link has yet to claim.
     fn unclaimed(
         &self,

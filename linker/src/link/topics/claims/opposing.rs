@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use tokio::time::timeout;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
-use towpath_plans::topic_claims::{CLAIMS_GROUP, ClaimState, Owner, TopicUse};
+use towpath_plans::topic_claims::{CLAIMS_GROUP, ClaimState, Claimant, TopicUse};
 use towpath_wire::client::{Client, ClusterMetadata, TopicMetadata};
 use towpath_wire::private::MIRROR_APPEND;
 
 use super::{ClaimsByTopic, Outcome, RESPONSE_MAX, TopicClaims, read_claims, release_command};
 use crate::link::configs::settings::value;
 use crate::link::configs::sync::Described;
-use crate::link::topics::sync::{Follow, MIRROR_LINK, MIRROR_SOURCE_CLUSTER, Selected, TopicProblem};
+use crate::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, Selected, TopicProblem, TopicSync};
 
 /// The claims on these topics of the source. Mirroring needs no group coordinator on the source, so a failure is
 /// `None`, and is left to the service's periodic read of the claims. The bundled broker has no claims.
@@ -38,7 +38,7 @@ async fn claims_on_source(
     Some(found)
 }
 
-fn opponents_in(on_source: ClaimsByTopic, target_id: &str) -> BTreeMap<String, Owner> {
+fn opponents_in(on_source: ClaimsByTopic, target_id: &str) -> BTreeMap<String, Claimant> {
     let opposing = on_source.into_iter().filter(|(_, claim)| claim.mirrors_from(target_id));
     opposing.map(|(name, claim)| (name, claim.owner)).collect()
 }
@@ -53,7 +53,7 @@ pub(crate) async fn opposing_links(
     source: &Client,
     target_id: &str,
     topics: &BTreeMap<&String, &TopicMetadata>,
-) -> BTreeMap<String, Owner> {
+) -> BTreeMap<String, Claimant> {
     opponents_in(claims_on_source(journal, source, topics).await.unwrap_or_default(), target_id)
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn chained_topics(
 }
 
 /// The message and the fix for a topic that `owner` mirrors in the opposite direction.
-pub(crate) fn opposed_by(topic: &str, owner: &Owner) -> (String, String) {
+pub(crate) fn opposed_by(topic: &str, owner: &Claimant) -> (String, String) {
     (
         format!(
             "topic {topic} is mirrored in the opposite direction by {owner}, directly or through other \
@@ -83,7 +83,7 @@ pub(crate) fn opposed_by(topic: &str, owner: &Owner) -> (String, String) {
     )
 }
 
-fn opposed_error(topic: &str, owner: &Owner) -> LinkerError {
+fn opposed_error(topic: &str, owner: &Claimant) -> LinkerError {
     let (problem, fix) = opposed_by(topic, owner);
     LinkerError::Answer { side: Side::Source, problem, fix }
 }
@@ -110,12 +110,12 @@ impl TopicClaims {
     }
 }
 
-impl Follow {
+impl TopicSync {
     fn has_offset_map(&self, topic: &str, target: &ClusterMetadata) -> bool {
         target.topics.get(topic).is_some_and(|it| self.mirror.maps.source_of(topic, it.topic_id).is_some())
     }
 
-    async fn opponents_of(&self, claims: &TopicClaims, topics: &Selected<'_>) -> BTreeMap<String, Owner> {
+    async fn opponents_of(&self, claims: &TopicClaims, topics: &Selected<'_>) -> BTreeMap<String, Claimant> {
         let Some(found) = claims_on_source(&claims.journal, &self.mirror.source, topics).await else {
             return BTreeMap::new();
         };
@@ -129,7 +129,7 @@ impl Follow {
     /// A mirror topic of the bundled broker names its upstream cluster in a config instead of a claim.
     ///
     /// # Errors
-    /// As [`Follow::claim_topics`].
+    /// As [`TopicSync::claim_topics`].
     pub(in crate::link) async fn claim_upstream_of_mirror_topics(
         &self,
         described: &BTreeMap<String, Described>,
@@ -167,7 +167,7 @@ impl Follow {
         problems
     }
 
-    /// Runs after the link has committed its claims. [`Follow::check_claim`] then halts the mirrored topics
+    /// Runs after the link has committed its claims. [`TopicSync::check_claim`] then halts the mirrored topics
     /// that have an opponent.
     ///
     /// # Errors

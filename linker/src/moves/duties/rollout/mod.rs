@@ -24,7 +24,7 @@ use towpath_linker_groups::route::positions_of;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction, FixCommand};
 use towpath_plans::gates::Risk;
 use towpath_plans::model::{GroupPlan, format_count};
-use towpath_plans::rollout::{Counts, Member, Poll, Rollout, StallWatch, Stopped, Subscription};
+use towpath_plans::rollout::{Counts, Member, MembersPoll, Rollout, StallWatch, Stopped, Subscription};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, Position};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
@@ -181,7 +181,7 @@ impl RolloutWatch {
             let remaining = self.partitions_on(Side::Source, &record, &to_positions(at_source));
             topics.extend(self.committed_topics(Side::Source, &record, &remaining));
         }
-        let mut poll = Poll {
+        let mut poll = MembersPoll {
             at: self.link.env.elapsed(),
             source: on_source.map(source_member).collect(),
             target: target.members.iter().map(target_member).collect(),

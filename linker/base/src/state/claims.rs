@@ -1,23 +1,23 @@
 //! Recognizes this journal's own links in the claims on topics.
 
-use towpath_plans::topic_claims::{Owner, TopicUse};
-use towpath_wire::private::FamilyTenure;
+use towpath_plans::topic_claims::{Claimant, TopicUse};
+use towpath_wire::private::FamilyTerm;
 
 use super::Recorded;
 
-/// The value of [`Owner::tenure`].
-pub fn tenure_name(tenure: FamilyTenure) -> String {
-    format!("{}-{}", tenure.generation, tenure.id)
+/// The value of [`Claimant::term`].
+pub fn term_name(term: FamilyTerm) -> String {
+    format!("{}-{}", term.generation, term.id)
 }
 
 impl Recorded {
-    pub fn use_of(&self, topic: &str, owner: &Owner) -> TopicUse {
+    pub fn use_of(&self, topic: &str, owner: &Claimant) -> TopicUse {
         let Some(record) = self.families.get(&owner.family) else { return TopicUse::Unknown };
-        if record.ended_tenures.iter().any(|tenure| tenure_name(*tenure) == owner.tenure) {
+        if record.ended_terms.iter().any(|term| term_name(*term) == owner.term) {
             return TopicUse::Ended;
         }
         let linked = &record.linked;
-        if linked.source_cluster_id != owner.source_cluster_id || tenure_name(linked.tenure) != owner.tenure {
+        if linked.source_cluster_id != owner.source_cluster_id || term_name(linked.term) != owner.term {
             return TopicUse::Unknown;
         }
         let is_written_back =
