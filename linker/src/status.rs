@@ -68,7 +68,7 @@ pub(crate) fn family_with(running: &Running, open_files: Option<Alarm>) -> Famil
         throttled,
         catch_up: running.starvation.catch_up(),
         diff,
-        differences: link.follow.differences(),
+        differences: link.topic_sync.differences(),
         missing_rights: missing.iter().map(|judged| judged.permission.clone()).collect(),
         access,
         outages,

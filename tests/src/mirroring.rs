@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
+use towpath_linker::link::context::SyncContext;
 use towpath_linker::link::topics::sync::{TopicSelection, TopicSync};
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_linker_base::config::Limits;
@@ -68,7 +69,7 @@ pub struct Link {
     /// The data path.
     pub mirror: Arc<Mirror>,
     /// Keeps topics, partitions and configs in sync.
-    pub follow: Arc<TopicSync>,
+    pub topic_sync: Arc<TopicSync>,
     /// Its counters.
     pub metrics: LinkMetrics,
     stop: CancellationToken,
@@ -155,11 +156,11 @@ impl Link {
         });
         let names = topics.iter().map(|&topic| topic.to_owned()).collect();
         let selection = TopicSelection { names, patterns: Vec::new() };
-        let follow = Arc::new(TopicSync::new(mirror.clone(), selection, None));
-        follow.sync_topics().await?;
+        let topic_sync = Arc::new(TopicSync::new(SyncContext::new(mirror.clone(), None), selection));
+        topic_sync.sync_topics().await?;
         let stop = CancellationToken::new();
-        let following = tokio::spawn(follow.clone().run(stop.clone()));
-        Ok(Link { mirror, follow, metrics, stop, following })
+        let following = tokio::spawn(topic_sync.clone().run(stop.clone()));
+        Ok(Link { mirror, topic_sync, metrics, stop, following })
     }
 
     /// Ends it as a shutdown would.

@@ -128,7 +128,7 @@ impl Claims {
         let Some(source) = source.filter(|source| !source.supports(MIRROR_APPEND, 0)) else { return Ok(()) };
         let found = read_claims(&source, CLAIMS_GROUP, None).await?;
         for running in claiming() {
-            running.link.follow.recheck_opposing_claims(&found);
+            running.link.topic_sync.recheck_opposing_claims(&found);
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Claims {
             if let Ok(running) = self.families.get(&family)
                 && running.link.target.id == target.id
             {
-                running.link.follow.recheck_claims(&found);
+                running.link.topic_sync.recheck_claims(&found);
             }
         }
         let now_ms = self.env.now_ms();

@@ -63,7 +63,7 @@ impl Cancel<'_> {
         if let Some(blocked) = move_tables(service, family, Side::Source, request, operation).await {
             return Ok(blocked);
         }
-        for note in link.follow.known_only_copies() {
+        for note in link.topic_sync.retention.known_only_copies() {
             operation.step(None, format!("warning: do not delete this topic on the target, because {note}"));
         }
         if request.dry_run {

@@ -19,7 +19,7 @@ impl Running {
         operation: &'a Operation,
     ) -> BoxFuture<'a, Result<DiffReport, LinkerError>> {
         Box::pin(async move {
-            if let Err(error) = self.link.follow.check_new_partitions().await {
+            if let Err(error) = self.link.topic_sync.check_new_partitions().await {
                 // An export continues after a failed diff. Its reader must learn that the last verdict is outdated.
                 let sentence =
                     format!("source and target could not be compared: {}", error.problem().message);

@@ -67,7 +67,7 @@ impl Running {
     ) -> Result<CommandResult, LinkerError> {
         let _producers = self.producers.hold()?;
         for id in accept_loss {
-            Box::pin(self.link.follow.prepare_for_loss(id)).await?;
+            Box::pin(self.link.topic_sync.prepare_for_loss(id)).await?;
             let lost = self.link.mirror.accept_loss(id).await?;
             if !lost.is_empty() {
                 let reason =
@@ -86,7 +86,7 @@ impl Running {
         let resumable = self.resumable();
         if !resumable.is_empty() {
             // The operator may have changed a topic config so that the batch is accepted. Copy it first.
-            self.link.follow.sync_topics().await?;
+            self.link.topic_sync.sync_topics().await?;
         }
         for placed in resumable {
             placed.replicator.clear();

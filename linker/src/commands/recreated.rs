@@ -20,7 +20,7 @@ use towpath_wire::client::TopicPartition;
 
 use super::link_state_result;
 use crate::family::Running;
-use crate::link::topics::adopt::partitions;
+use crate::link::context::partitions;
 use crate::link::topics::linked::BOTH_SIDES;
 use crate::service::Service;
 
@@ -69,8 +69,8 @@ impl RestartTopics<'_> {
         // These guards block new commands, which would otherwise be cut off when the family stops.
         let (_groups, _producers) = (running.hold()?, running.producers.hold()?);
         let names: BTreeSet<String> = request.allowed_values(Risk::Recreated).into_iter().collect();
-        let changes = Box::pin(link.follow.observe_changes(&names, BOTH_SIDES)).await?;
-        let mut linked = link.follow.linked.records();
+        let changes = Box::pin(link.topic_sync.observe_changes(&names, BOTH_SIDES)).await?;
+        let mut linked = link.topic_sync.linked.records();
         let mut topics = BTreeMap::new();
         for name in &names {
             let Some(topic) = linked.remove(name) else {
@@ -115,7 +115,7 @@ impl RestartTopics<'_> {
         let restarted = service.supervisor.restart(running, "a re-created topic is being linked").await?;
         let link = &restarted.link;
         for name in names {
-            if let Some(failure) = link.follow.restart_failure(name) {
+            if let Some(failure) = link.topic_sync.restart_failure(name) {
                 return Err(LinkerError::refused(
                     format!("topic {name} is not mirrored yet: {failure}"),
                     "resolve that error, then repeat the command",
@@ -170,7 +170,7 @@ impl RestartTopics<'_> {
         topic: &LinkedTopic,
     ) -> Result<RestartObserved, LinkerError> {
         let link = &self.running.link;
-        let on_target = link.follow.find_topic(Side::Target, name).await?;
+        let on_target = link.topic_sync.find_topic(Side::Target, name).await?;
         if on_target.is_some() == (change.target == TopicState::Deleted) {
             return Err(LinkerError::refused(
                 format!("topic {name} has just changed on the target"),
@@ -179,7 +179,7 @@ impl RestartTopics<'_> {
         }
         let mut target_logs = Vec::new();
         if let Some(on_target) = &on_target {
-            Box::pin(link.follow.check_no_other_link(name, on_target)).await?;
+            Box::pin(link.topic_sync.check_no_other_link(name, on_target)).await?;
             for log in bounds(&link.target.client, Side::Target, &partitions(name, on_target)).await? {
                 let offsets = log.log_start..log.high_watermark;
                 target_logs.push(self.target_log(&TopicPartition::new(name, log.partition), offsets));
@@ -199,7 +199,7 @@ impl RestartTopics<'_> {
 
     fn target_log(&self, id: &TopicPartition, offsets: std::ops::Range<i64>) -> TargetLog {
         let mirror = &self.running.link.mirror;
-        let only_copy_before = self.running.link.follow.only_copy_before(id);
+        let only_copy_before = self.running.link.topic_sync.retention.only_copy_before(id);
         let Some(mapping) = mirror.maps.get(id) else {
             return TargetLog { offsets, mapped_to: 0, direct_writes: None, only_copy_before };
         };

@@ -162,7 +162,7 @@ impl Connectors {
             checks.check_stored_offsets(&copy, inputs, &offsets)?;
         }
         if let Some(inputs) = &consumes {
-            link.follow.check_topic_ids(inputs).await?;
+            link.topic_sync.check_topic_ids(inputs).await?;
         }
         let mut gates = None;
         if let (Some(topics), Some(schemas)) = (&consumes, &link.schemas) {

@@ -81,7 +81,7 @@ impl Connectors {
         operation.step(Some(connector), format!("stopped on the {from}"));
         Box::pin(self.drain(left, prepared)).await?;
         let inputs: BTreeSet<String> = consumes.iter().flatten().chain(&prepared.signals).cloned().collect();
-        self.link.follow.check_topic_ids(&inputs).await?;
+        self.link.topic_sync.check_topic_ids(&inputs).await?;
         Box::pin(self.copy_signal_offset(left, prepared)).await?;
 
         let finals = left.offsets(connector).await?;

@@ -26,6 +26,9 @@ pub(super) type AgreedValues = BTreeMap<String, Agreed>;
 /// By topic. A topic is listed from its first comparison on.
 pub(crate) type AgreedTopics = BTreeMap<String, AgreedTopic>;
 
+/// By topic.
+pub(crate) type Intents = BTreeMap<String, RetentionIntent>;
+
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AgreedTopic {
@@ -46,7 +49,7 @@ impl AgreedTopic {
 
 /// A deletion that still waited for a group on `side` when the producers moved there.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct UncopiedDeletion {
+pub(crate) struct UncopiedDeletion {
     pub(super) side: Side,
     pub(super) partition: i32,
     pub(super) before: i64,

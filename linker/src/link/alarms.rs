@@ -9,7 +9,7 @@ use super::Link;
 impl Link {
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = self.halted_partition_alarms();
-        alarms.extend(self.follow.alarms());
+        alarms.extend(self.topic_sync.alarms());
         alarms.extend(self.other_topics.alarms());
         alarms.extend(self.mirror.padding_alarm());
         alarms.extend(self.mirror.rival_alarms());

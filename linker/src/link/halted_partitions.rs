@@ -40,7 +40,7 @@ impl Link {
         let kind = replicator.halt_kind()?;
         let halt = replicator.halted()?;
         let topic = &replicator.id.topic;
-        if !kind.is_permanent() && !self.follow.linked.changes().contains(topic) {
+        if !kind.is_permanent() && !self.topic_sync.linked.changes().contains(topic) {
             return Some(halt);
         }
         let fix = self.fix_of_permanent_halt(topic, kind);
@@ -48,7 +48,7 @@ impl Link {
     }
 
     pub(crate) fn fix_of_permanent_halt(&self, topic: &str, kind: HaltKind) -> Fix {
-        let mut change = self.follow.linked.changes().of(topic);
+        let mut change = self.topic_sync.linked.changes().of(topic);
         // The mirror, or the check for starvation, may notice a new topic before the next comparison does.
         if change.is_unchanged() && matches!(kind, HaltKind::TopicDeleted | HaltKind::TopicRecreated) {
             change =
@@ -56,17 +56,18 @@ impl Link {
         }
         if change.is_unchanged() {
             // A source that has truncated its log lacks records too.
-            let has_only_copy = kind != HaltKind::CopyDamaged || self.follow.has_only_copy(topic);
+            let has_only_copy =
+                kind != HaltKind::CopyDamaged || self.topic_sync.retention.has_only_copy(topic);
             fix_that_ends_link(self.family(), topic, kind, &self.phase(), relink_steps(has_only_copy))
         } else {
-            self.follow.fix_of_change(topic, change)
+            self.topic_sync.fix_of_change(topic, change)
         }
     }
 
     /// One alarm for the partitions of a topic that have halted for the same kind of reason.
     pub(super) fn halted_partition_alarms(&self) -> Vec<Alarm> {
         let mut by_reason: BTreeMap<(String, HaltKind), Vec<HaltedPartition>> = BTreeMap::new();
-        let changes = self.follow.linked.changes();
+        let changes = self.topic_sync.linked.changes();
         for halted in self.mirror.halted_partitions() {
             if !changes.contains(&halted.id.topic) {
                 by_reason.entry((halted.id.topic.clone(), halted.kind)).or_default().push(halted);
@@ -75,14 +76,14 @@ impl Link {
         let mut alarms = Vec::new();
         // After a new start of the family, such a topic has no partitions in the mirror.
         for (topic, change) in changes.iter() {
-            let mut cause = self.follow.linked.reason(topic, *change);
-            if let Some(failure) = self.follow.restart_failure(topic) {
+            let mut cause = self.topic_sync.linked.reason(topic, *change);
+            if let Some(failure) = self.topic_sync.restart_failure(topic) {
                 cause.push_str(&format!(", and the link could not continue with it: {failure}"));
             }
             // A topic that exists again was deleted first.
             let side = if change.source == TopicState::Same { Side::Target } else { Side::Source };
-            let kind = alarm_kind(Change::TopicDeleted, side, self.follow.phase());
-            let alarm = Alarm::new(kind, cause, self.follow.fix_of_change(topic, *change));
+            let kind = alarm_kind(Change::TopicDeleted, side, self.topic_sync.context.phase());
+            let alarm = Alarm::new(kind, cause, self.topic_sync.fix_of_change(topic, *change));
             alarms.push(alarm.of_topic(topic).named(name_of(HaltKind::TopicDeleted)));
         }
         for ((topic, kind), halted) in by_reason {

@@ -4,6 +4,7 @@ pub mod access;
 pub(crate) mod agreements;
 pub(crate) mod alarms;
 mod configs;
+pub mod context;
 pub mod halt;
 mod halted_partitions;
 pub mod mirror_maker;
@@ -50,7 +51,7 @@ pub struct Link {
     pub schedule: Arc<FamilySchedule>,
     pub mirror: Arc<Mirror>,
     /// Keeps topics and configs in sync.
-    pub follow: Arc<TopicSync>,
+    pub topic_sync: Arc<TopicSync>,
     pub filling: offsets::FillingReport,
     pub searches: offsets::Searches,
     pub halt: halt::MoveHalt,

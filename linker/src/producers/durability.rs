@@ -55,6 +55,6 @@ impl Producers {
 
     async fn observe_durability(&self) -> Result<Option<DurabilityObserved>, LinkerError> {
         let topics = Vec::from_iter(self.link.mirror.topics());
-        Box::pin(self.link.follow.observe_durability(&topics)).await
+        Box::pin(self.link.topic_sync.configs.observe_durability(&topics)).await
     }
 }

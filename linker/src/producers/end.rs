@@ -103,9 +103,9 @@ impl Producers {
 
     /// The target has no record of such a topic, which is more than `--accept strays` accepts.
     async fn check_late_topics(&self) -> Result<(), LinkerError> {
-        let follow = &self.link.follow;
-        let Some(alarm) = follow.late_topics_alarm() else { return Ok(()) };
-        let (late, mut ids) = (follow.late_topics(), follow.selected().await?);
+        let topic_sync = &self.link.topic_sync;
+        let Some(alarm) = topic_sync.late_topics_alarm() else { return Ok(()) };
+        let (late, mut ids) = (topic_sync.late_topics(), topic_sync.selected().await?);
         ids.retain(|id| late.contains(&id.topic));
         if ends(&self.link.source.client, Side::Source, &ids).await?.values().all(|end| *end == 0) {
             return Ok(());
@@ -178,10 +178,11 @@ impl Producers {
     /// Describes the records that exist, or may exist, only on the source.
     async fn only_at_source(&self) -> Result<Vec<String>, LinkerError> {
         let mirror = &self.link.mirror;
-        let ends = ends(&self.link.source.client, Side::Source, &self.link.follow.selected().await?).await?;
+        let ends =
+            ends(&self.link.source.client, Side::Source, &self.link.topic_sync.selected().await?).await?;
         let (ends, unmirrored): (Ends, Ends) =
             ends.into_iter().partition(|(id, _)| mirror.partition(id).is_some());
-        let late_topics = self.link.follow.late_topics();
+        let late_topics = self.link.topic_sync.late_topics();
         let mut left: Vec<String> = unmirrored
             .iter()
             .filter(|(id, end)| **end > 0 && !late_topics.contains(&id.topic))

@@ -285,7 +285,7 @@ impl Producers {
         // The target's timestamp bounds depend on the direction, and owners redirect their producers when
         // this command returns.
         if !self.link.mirror.features.keeps_offsets
-            && let Err(error) = self.link.follow.sync_topics().await
+            && let Err(error) = self.link.topic_sync.sync_topics().await
         {
             operation.step(None, format!("topic configs will be updated later: {}", error.one_line()));
         }
@@ -321,9 +321,9 @@ impl Producers {
     /// Updates the link's topics and partitions, so that the gates cover all of them. A partition that cannot be
     /// mirrored does not block a rollback.
     async fn prepare_gates(&self, verb: MoveKind, operation: &Operation) -> Result<(), LinkerError> {
-        self.link.follow.refresh_for_gates().await;
+        self.link.topic_sync.refresh_for_gates().await;
         self.check_link()?;
-        match self.link.follow.check_new_partitions().await {
+        match self.link.topic_sync.check_new_partitions().await {
             Err(error) if verb == MoveKind::Rollback => {
                 operation.step(
                     None,
@@ -338,7 +338,7 @@ impl Producers {
     /// Rejects a move while the link is paused, because the move would resume the mirror.
     fn check_link(&self) -> Result<(), LinkerError> {
         self.link.halt.check_not_halted()?;
-        if let Some(changed) = self.link.follow.known_changed_topic() {
+        if let Some(changed) = self.link.topic_sync.known_changed_topic() {
             return Err(LinkerError::refused(changed.reason, changed.fix));
         }
         let family = self.link.family();
@@ -466,7 +466,7 @@ impl Producers {
         request: &Request,
     ) -> Result<ProducersEvent, LinkerError> {
         let settings_left = match verb {
-            MoveKind::Cutover => self.link.follow.settings_left().await?,
+            MoveKind::Cutover => self.link.topic_sync.settings_left().await?,
             MoveKind::Rollback => Vec::new(),
         };
         Ok(ProducersEvent::Begin {
@@ -496,7 +496,7 @@ impl Producers {
         let verb = if to == Side::Target { MoveKind::Cutover } else { MoveKind::Rollback };
         let route = Route { link, begun };
         let forwards = link.mirror.features.forwards_producers;
-        let _comparing = link.follow.comparing.lock().await;
+        let _comparing = link.topic_sync.context.comparing.lock().await;
         let began = link.env.elapsed();
         let limit = stopped.remaining(&link.env).map_or(PAUSE_MAX, |remaining| remaining.min(PAUSE_MAX));
         let equal = tokio::time::timeout(limit, async {
@@ -538,7 +538,7 @@ impl Producers {
                 if moved.is_ok() {
                     let moved = ProducersMove { ends: positions(&ends), ..begun.clone() };
                     link.mirror.turn(to);
-                    link.follow.set_moved(moved);
+                    link.topic_sync.set_moved(moved);
                 }
                 link.mirror.resume();
                 moved.map(|()| ends)

@@ -70,7 +70,7 @@ impl Route<'_> {
                 ));
             }
         }
-        self.link.follow.map_identical(&ends, &target);
+        self.link.topic_sync.map_identical(&ends, &target);
         Ok(ends)
     }
 

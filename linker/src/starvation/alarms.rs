@@ -148,7 +148,7 @@ fn recreated_source(watch: &StarvationWatch, topic: &str) -> Alarm {
          its records"
     );
     let fix = link.fix_of_permanent_halt(topic, HaltKind::TopicRecreated);
-    Alarm::new(alarm_kind(Change::TopicRecreated, Side::Source, link.follow.phase()), cause, fix)
+    Alarm::new(alarm_kind(Change::TopicRecreated, Side::Source, link.topic_sync.context.phase()), cause, fix)
         .of_topic(topic)
 }
 

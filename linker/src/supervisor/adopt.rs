@@ -37,7 +37,7 @@ pub(crate) async fn record_activation(link: &Link, record: &FamilyRecord) -> Res
 
 /// Every mirrored topic, with its identity on both sides.
 async fn topics(link: &Link) -> Result<Vec<Body>, LinkerError> {
-    let differences = link.follow.differences();
+    let differences = link.topic_sync.differences();
     let mut topics = BTreeMap::<String, (String, i32)>::new();
     for placed in link.mirror.partitions() {
         let id = &placed.replicator.id;

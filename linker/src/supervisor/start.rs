@@ -33,6 +33,7 @@ use crate::link::access::admission::AdmissionWatch;
 use crate::link::access::permissions::Rights;
 use crate::link::access::sync::{Access, Sides};
 use crate::link::agreements::Agreements;
+use crate::link::context::SyncContext;
 use crate::link::halt::MoveHalt;
 use crate::link::other_topics::OtherTopics;
 use crate::link::restart::lost_store::LostCutover;
@@ -147,7 +148,7 @@ impl Supervisor {
         self.owning_links.add(link.clone(), diff.clone());
         let tasks = self.tasks.child();
         let stop = tasks.stop().clone();
-        tasks.spawn(link.follow.clone().run(stop.clone()));
+        tasks.spawn(link.topic_sync.clone().run(stop.clone()));
         tasks.spawn(Urgency::Periodic.scope(link.other_topics.clone().run(link.clone(), stop.clone())));
         tasks.spawn(offsets::run(link.clone(), stop.clone()));
         tasks.spawn(rights.clone().run(stop.clone()));
@@ -207,21 +208,25 @@ impl Supervisor {
     }
 
     /// Creates the topics of a new link as fast as the target's controller mutation quota allows.
-    async fn create_topics(&self, follow: &TopicSync, at_target: &TargetGroups) -> Result<(), LinkerError> {
+    async fn create_topics(
+        &self,
+        topic_sync: &TopicSync,
+        at_target: &TargetGroups,
+    ) -> Result<(), LinkerError> {
         loop {
-            match follow.sync_topics().await {
+            match topic_sync.sync_topics().await {
                 Err(error) if error.code() == Some(ResponseError::ThrottlingQuotaExceeded) => {
-                    tracing::info!(wait = ?follow.throttle_time(), error = error.one_line(), "the target delays the creation of topics");
+                    tracing::info!(wait = ?topic_sync.throttle_time(), error = error.one_line(), "the target delays the creation of topics");
                 }
                 outcome => return outcome,
             }
             // No group's task runs yet, and the quota can take longer than a holder's session.
             at_target.hold().await?;
-            while follow.throttle_time() > HEARTBEAT_INTERVAL {
+            while topic_sync.throttle_time() > HEARTBEAT_INTERVAL {
                 self.env.sleep(HEARTBEAT_INTERVAL).await;
                 at_target.hold().await?;
             }
-            self.env.sleep(follow.throttle_time()).await;
+            self.env.sleep(topic_sync.throttle_time()).await;
         }
     }
 
@@ -333,22 +338,22 @@ impl Supervisor {
             mirror.pause().await;
         }
         let mirror_guard = MirrorGuard(Some(mirror.clone()));
-        let follow = TopicSync::new(mirror.clone(), selection(&plan)?, moved)
-            .with_agreed(agreed.topics)
+        let context = SyncContext::new(mirror.clone(), moved).with_agreed(agreed.topics);
+        let topic_sync = TopicSync::new(context, selection(&plan)?)
             .with_journal(self.journal.clone(), ledger.clone())
             .with_claims(self.claims.topic_claims(linked))
             .with_lister(self.surveys.topics.of(&source));
-        let follow = Arc::new(follow.with_creator(creator).with_omitted(linked.omitted.clone()));
-        Box::pin(follow.load_topics(record, &self.journal, &ledger)).await?;
+        let topic_sync = Arc::new(topic_sync.with_creator(creator).with_omitted(linked.omitted.clone()));
+        Box::pin(topic_sync.load_topics(record, &self.journal, &ledger)).await?;
         let synced = if record.link.state == LinkState::Created {
-            Box::pin(self.create_topics(&follow, &at_target)).await
+            Box::pin(self.create_topics(&topic_sync, &at_target)).await
         } else {
-            follow.sync_topics().await
+            topic_sync.sync_topics().await
         };
         if let Err(error) = synced {
             // A problem with one topic must not stop the groups of a family that ran before: `status` reports
             // it, and the follower keeps trying.
-            let has_no_topic = mirror.partitions().is_empty() && follow.known_changed_topic().is_none();
+            let has_no_topic = mirror.partitions().is_empty() && topic_sync.known_changed_topic().is_none();
             if record.link.state == LinkState::Created || has_no_topic {
                 Box::pin(self.claims.check_no_rival(&plan.family, &target)).await?;
                 return Err(error);
@@ -385,7 +390,7 @@ impl Supervisor {
             target,
             env: self.env.clone(),
             mirror,
-            follow,
+            topic_sync,
             filling: offsets::FillingReport::default(),
             searches: offsets::Searches::default(),
             halt: MoveHalt::default(),

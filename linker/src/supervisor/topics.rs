@@ -25,7 +25,7 @@ impl Supervisor {
             while !stop.is_cancelled() {
                 match supervisor.record_topics(&running).await {
                     Ok(()) => {
-                        stop.run_until_cancelled(running.link.follow.linked.changed()).await;
+                        stop.run_until_cancelled(running.link.topic_sync.linked.changed()).await;
                     }
                     Err(error) => {
                         let family = running.link.family();
@@ -43,7 +43,7 @@ impl Supervisor {
         if !self.families.is_current(running) {
             return Ok(());
         }
-        let mut wanted = link.follow.linked.records();
+        let mut wanted = link.topic_sync.linked.records();
         let mut journaled = self.families.record_of(family)?.topics;
         let (mut topics, mut notes) = (BTreeMap::new(), Vec::new());
         for (name, topic) in &wanted {
@@ -66,7 +66,7 @@ impl Supervisor {
             self.journal.append(Entry::Topics { family: family.to_owned(), topics }).await?;
         }
 
-        let changes = link.follow.linked.changes();
+        let changes = link.topic_sync.linked.changes();
         wanted.retain(|name, _| changes.of(name).is_retired());
         if wanted.is_empty() {
             return Ok(());

@@ -87,7 +87,7 @@ async fn linked(topic: &str, cache: &Path, shape: impl FnOnce(&mut Plan)) -> Lin
         target: target.clone(),
         env: env.clone(),
         translator: Translator::new("views", mirror.clone()),
-        follow: mirroring.follow.clone(),
+        topic_sync: mirroring.topic_sync.clone(),
         journal,
         ledger: Ledger::open(spec).await.unwrap(),
         mirror,

@@ -69,7 +69,7 @@ async fn the_target_compacts_while_it_is_mirrored_and_while_it_is_written_back()
     // The link reports what it has written back whenever it compares the topics.
     let link = sides.service.family(FAMILY).unwrap().link.clone();
     wait::until("the records to be written back", LIMIT, async || {
-        link.follow.sync_topics().await?;
+        link.topic_sync.sync_topics().await?;
         Ok((ends(&source, "views").await? == [24] && record_count(&target).await? == 3).then_some(()))
     })
     .await

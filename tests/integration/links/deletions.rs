@@ -59,7 +59,7 @@ async fn the_deletions_that_wait_at_the_producer_cutover_are_reported_after_a_re
     let request = request();
     let moved = estate.service.move_producers(MoveKind::Cutover, FAMILY, Direct::default(), &request).await;
     done(moved.unwrap().ended().await);
-    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
+    estate.service.family(FAMILY).unwrap().link.topic_sync.sync_topics().await.unwrap();
     let estate = estate.restarted().await;
     raised(&estate.service, |alarm: &Alarm| alarm.cause.contains("before offset 8")).await;
     estate.stop().await;

@@ -149,7 +149,7 @@ async fn concurrent_checks_share_their_requests_and_a_later_check_sees_a_new_top
 
     create("t1-b", 1).await;
     let link = service.family("f1").unwrap().link.clone();
-    link.follow.sync_topics().await.unwrap();
+    link.topic_sync.sync_topics().await.unwrap();
     assert_eq!(Vec::from_iter(link.mirror.topics()), ["t1-a", "t1-b"]);
     Sides { source, target, service, folder }.stop().await;
 }

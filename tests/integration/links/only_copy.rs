@@ -88,7 +88,7 @@ pub(crate) async fn append(estate: &Estate, count: usize) {
 }
 
 pub(crate) async fn compare(estate: &Estate) {
-    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
+    estate.service.family(FAMILY).unwrap().link.topic_sync.sync_topics().await.unwrap();
 }
 
 /// The target's log start offset once the link has acted. One fetch reports a deletion, a comparison approves it,

@@ -141,7 +141,7 @@ impl Estate {
 
     /// The differences that `status` lists.
     pub fn differences(&self) -> Vec<String> {
-        let differences = self.service.family(FAMILY).unwrap().link.follow.differences();
+        let differences = self.service.family(FAMILY).unwrap().link.topic_sync.differences();
         differences.into_iter().map(|one| format!("{}: {}", one.what, one.outcome)).collect()
     }
 

@@ -60,7 +60,7 @@ pub(crate) struct Findings {
 impl Checks<'_> {
     /// Changes nothing.
     pub async fn run(&self) -> Findings {
-        self.running.link.follow.refresh_for_gates().await;
+        self.running.link.topic_sync.refresh_for_gates().await;
         // The other checks cover only the mirror's partitions.
         let all_mirrored = Box::pin(self.all_partitions_mirrored()).await;
         let mut found = Findings::default();
@@ -111,7 +111,7 @@ impl Checks<'_> {
             found.add(self.mirror_runs().and(all_mirrored));
             found.add(self.no_differences(&self.running.diff.report()));
         }
-        let mut retention = Box::pin(self.running.link.follow.retention_problems()).await;
+        let mut retention = Box::pin(self.running.link.topic_sync.configs.retention_problems()).await;
         retention.extend(Box::pin(check_target_retains(&self.running.link, &mut found.notes)).await.err());
         retention.extend(Box::pin(check_whole_topics(&self.running.link)).await.err());
         for problem in retention {
@@ -135,7 +135,7 @@ impl Checks<'_> {
         }
         found.notes.extend(Box::pin(single_disk_warning(&link.target)).await);
         found.notes.extend(self.running.producers.durability_alarms().iter().map(|alarm| alarm.sentence()));
-        match Box::pin(self.running.link.follow.only_copy_notes()).await {
+        match Box::pin(self.running.link.topic_sync.retention.only_copy_notes()).await {
             Ok(notes) => found.notes.extend(notes),
             Err(error) => found.notes.push(format!(
                 "whether the target has records that the source has purged is unknown: {}",

@@ -25,7 +25,7 @@ impl Checks<'_> {
     /// A mirror that is paused or halted does not reach the end.
     pub(super) fn mirror_runs(&self) -> Result<(), LinkerError> {
         let (record, family) = (self.running.record(), self.running.link.family());
-        let changed_topic = self.running.link.follow.known_changed_topic();
+        let changed_topic = self.running.link.topic_sync.known_changed_topic();
         let (cause, fix) = match (&record.state, changed_topic, record.halts.first()) {
             (LinkState::Paused { .. }, _, _) => {
                 (format!("family {family} is paused"), format!("towpath resume {family}"))
@@ -40,7 +40,7 @@ impl Checks<'_> {
     }
 
     pub(super) async fn all_partitions_mirrored(&self) -> Result<(), LinkerError> {
-        self.running.link.follow.check_new_partitions().await.map_err(|error| {
+        self.running.link.topic_sync.check_new_partitions().await.map_err(|error| {
             let (cause, fix) = error.message_and_fix();
             not_comparable(&cause, &fix)
         })

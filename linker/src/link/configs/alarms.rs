@@ -11,8 +11,8 @@ use towpath_plans::changes::{Action, Decision, Step, Values};
 use towpath_plans::gates::quoted;
 
 use super::changes::ComparedConfigs;
+use super::retention::deletes_more;
 use super::settings::{AFTER, BEFORE, Configs, DIFFERENCE, TIMESTAMPS, value};
-use crate::link::retention::comparison::deletes_more;
 
 /// An operator changes all topics alike. Further configs are reported when these have been fixed.
 const REPORTED_MAX: usize = 10;

@@ -10,13 +10,12 @@ use towpath_plans::changes::{
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::ConfigSource;
 
+use super::retention::{deletes_more, is_lower};
 use super::settings::{
-    self, AFTER, BEFORE, COPIED, Configs, DIFFERENCE, MESSAGE_BYTES, SUSPENDED, TIMESTAMPS, value,
+    self, AFTER, BEFORE, COPIED, Configs, DIFFERENCE, MESSAGE_BYTES, OWN_CONFIGS, SUSPENDED, TIMESTAMPS,
+    setting, value,
 };
 use crate::link::agreements::AgreedValues;
-use crate::link::retention::comparison::{deletes_more, is_lower};
-use crate::link::topics::sync::OWN_CONFIGS;
-use crate::link::topics::write_back::setting;
 
 /// The configs of one topic on both clusters.
 pub(super) struct ComparedConfigs<'a> {

@@ -2,5 +2,7 @@
 
 pub(crate) mod alarms;
 mod changes;
+pub(crate) mod durability;
+pub(crate) mod retention;
 pub(crate) mod settings;
 pub(crate) mod sync;

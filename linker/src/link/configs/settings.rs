@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use towpath_linker_base::cluster::TargetFeatures;
 use towpath_wire::client::admin::{ConfigSource, ConfigValue};
 
-use crate::link::topics::sync::OWN_CONFIGS;
-
 /// All configs of a topic, as its cluster describes them.
 pub type Configs = BTreeMap<String, ConfigValue>;
 
+/// Prefix of Towpath's own configs.
+pub(crate) const OWN_CONFIGS: &str = "towpath.";
 /// The configs that affect clients: which records are accepted, how long they are retained, and how they are
 /// compacted.
 pub(super) const COPIED: &[&str] = &[
@@ -47,7 +47,7 @@ const NO_BOUND: &str = "9223372036854775807";
 pub(crate) const SUSPENDED: &str = "9223372036854775806";
 
 /// The configs that depend on how a cluster is operated, and are not kept equal; but see
-/// [`crate::link::topics::durability`]. A difference is reported if the entry has a reason.
+/// [`super::durability`]. A difference is reported if the entry has a reason.
 const CLUSTER_SPECIFIC: &[(&str, Option<&str>)] = &[
     (MIN_IN_SYNC, Some("the object store replicates the target's data")),
     (UNCLEAN_ELECTIONS, Some("the target has no replica that can miss an acknowledged record")),
@@ -255,6 +255,10 @@ pub(super) fn left_on(features: TargetFeatures, source: &Configs, target: &Confi
         left.push(Uncopied::new(UNCLEAN_ELECTIONS, "target true", warning));
     }
     left
+}
+
+pub(crate) fn setting(topic: &str, key: &str) -> String {
+    format!("{topic} {key}")
 }
 
 #[cfg(test)]

@@ -1,27 +1,32 @@
 //! Compares the topic configs of both clusters, and executes what [`super::changes`] decides.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::ResponseError;
 use towpath_api::Difference;
 use towpath_linker_base::cluster::removal::{alter_topic, permitted_change};
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_mirror::Mirror;
+use towpath_plans::alarms::Alarm;
 use towpath_plans::changes::{Action, Decision, RetentionIntent, Step};
 use towpath_plans::removal::Permit;
 use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{ConfigChange, describe_topic_configs};
 use towpath_wire::client::{ClientError, ClusterMetadata, TopicMetadata};
 
+use super::alarms::ConfigAlarms;
 use super::changes::ComparedConfigs;
+use super::durability::SourceDurability;
 use super::settings::{self, Configs};
-use crate::link::agreements::{AgreedTopic, AgreedValues};
-use crate::link::retention::intent::Intents;
-use crate::link::topics::durability::SourceDurability;
-use crate::link::topics::sync::{Selected, TopicSync};
+use crate::link::agreements::{AgreedTopic, AgreedValues, Intents, UncopiedDeletion};
+use crate::link::context::{Selected, SyncContext};
+use crate::link::rejections::Rejections;
 
 /// A request that a cluster may reject.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TopicChange {
+struct TopicChange {
     side: Side,
     topic: String,
     change: ConfigChange,
@@ -46,19 +51,41 @@ struct ConfigWrite {
     what: Option<String>,
 }
 
-impl TopicSync {
-    /// `target` has the target's topics.
-    pub(crate) async fn follow_configs(
+/// Keeps the configs of a link's topics in sync.
+pub(crate) struct ConfigSync {
+    pub(super) mirror: Arc<Mirror>,
+    context: Arc<SyncContext>,
+    rejected_changes: Rejections<TopicChange>,
+    alarms: ConfigAlarms,
+}
+
+impl ConfigSync {
+    pub fn new(context: Arc<SyncContext>) -> ConfigSync {
+        let mirror = context.mirror.clone();
+        ConfigSync {
+            mirror,
+            context,
+            rejected_changes: Rejections::default(),
+            alarms: ConfigAlarms::default(),
+        }
+    }
+
+    pub fn alarms(&self) -> Vec<Alarm> {
+        self.alarms.all(self.mirror.env.elapsed())
+    }
+
+    pub fn end_comparison(&self, now: Duration) {
+        self.rejected_changes.prune(now);
+    }
+
+    /// The stored intent of each described topic that both clusters have. `target` has the target's topics.
+    pub fn known_intents(
         &self,
         selected: &Selected<'_>,
         target: &ClusterMetadata,
-        found: &mut BTreeSet<Difference>,
-    ) -> Result<ComparedTopics, LinkerError> {
-        let names: Vec<&str> = selected.keys().map(|name| name.as_str()).collect();
-        let mut described = self.describe_configs(&names).await?;
-        Box::pin(self.claim_upstream_of_mirror_topics(&described, selected, target)).await?;
-        let moved = self.cutover();
-        let mut agreed = self.agreed.get();
+        described: &BTreeMap<String, Described>,
+    ) -> Intents {
+        let agreed = self.context.agreed.get();
         let mut intents = Intents::new();
         for name in described.keys() {
             let copy = target.topics.get(name).filter(|copy| copy.error.is_none());
@@ -66,9 +93,24 @@ impl TopicSync {
             let known = agreed.get(name).filter(|known| known.ids == topic_ids(topic, copy));
             intents.insert(name.clone(), known.map(AgreedTopic::intent).unwrap_or_default());
         }
-        Box::pin(self.update_intents(selected, &mut described, &mut intents)).await;
+        intents
+    }
+
+    /// Stores the new agreed state, and then copies or restores the configs. `uncopied_deletions` updates the
+    /// deletions that are stored with a topic.
+    pub async fn reconcile(
+        &self,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+        compared: &ComparedTopics,
+        uncopied_deletions: impl Fn(&str, &[UncopiedDeletion]) -> Vec<UncopiedDeletion>,
+        found: &mut BTreeSet<Difference>,
+    ) {
+        let ComparedTopics { described, intents } = compared;
+        let moved = self.cutover();
+        let mut agreed = self.context.agreed.get();
         let mut decided = BTreeMap::new();
-        for (name, intent) in &intents {
+        for (name, intent) in intents {
             let (Some(topic), Some(copy), Some(configs)) =
                 (selected.get(name), target.topics.get(name), described.get(name))
             else {
@@ -77,7 +119,7 @@ impl TopicSync {
             let ids = topic_ids(topic, copy);
             let known = agreed.remove(name).filter(|known| known.ids == ids);
             let stored = known.as_ref().map(|known| known.uncopied_deletions.as_slice());
-            let uncopied_deletions = self.uncopied_deletions(name, stored.unwrap_or_default());
+            let uncopied_deletions = uncopied_deletions(name, stored.unwrap_or_default());
             let mut state = known.map(|known| known.configs);
             let decisions = self.decide_configs(name, configs, moved.as_ref(), intent, &mut state);
             let retention = Some(intent.clone());
@@ -91,15 +133,20 @@ impl TopicSync {
             }
             for config in settings::left_on(self.mirror.features, &configs.source, &configs.target) {
                 if !raised.contains_key(&config.key) {
-                    self.differ(found, name, format!("{}: {}", config.key, config.values), &config.outcome);
+                    self.context.differ(
+                        found,
+                        name,
+                        format!("{}: {}", config.key, config.values),
+                        &config.outcome,
+                    );
                 }
             }
             decided.insert(name, (decisions, raised));
         }
-        let mirrored = self.mirrored();
-        self.config_alarms.retain_topics(|topic| mirrored.contains(topic) || selected.contains_key(topic));
-        self.agreed.set(&agreed);
-        let store_problem = self.agreed.save().await.err().map(|error| error.message_and_fix().0);
+        let mirrored = self.context.mirrored();
+        self.alarms.retain_topics(|topic| mirrored.contains(topic) || selected.contains_key(topic));
+        self.context.agreed.set(&agreed);
+        let store_problem = self.context.agreed.save().await.err().map(|error| error.message_and_fix().0);
         for (name, (decisions, raised)) in decided {
             let (Some(configs), Some(state)) = (described.get(name), agreed.get_mut(name)) else { continue };
             let mut writes =
@@ -116,29 +163,28 @@ impl TopicSync {
                 self.record_outcomes(side, name, &decisions, &outcomes, &mut state.configs);
             }
         }
-        self.agreed.set(&agreed);
-        Ok(ComparedTopics { described, intents })
+        self.context.agreed.set(&agreed);
     }
 
     /// The configs with which the target keeps fewer records than the source, from a new description of both
     /// sides. Changes no config.
     pub async fn retention_problems(&self) -> Vec<LinkerError> {
         if let Some(moved) = self.cutover() {
-            let _comparing = self.comparing.lock().await;
-            let topics = Vec::from_iter(self.mirrored());
+            let _comparing = self.context.comparing.lock().await;
+            let topics = Vec::from_iter(self.context.mirrored());
             let names: Vec<&str> = topics.iter().map(String::as_str).collect();
             let described = match self.describe_configs(&names).await {
                 Ok(described) => described,
                 Err(error) => return vec![error],
             };
-            let mut agreed = self.agreed.get();
+            let mut agreed = self.context.agreed.get();
             for (name, configs) in &described {
                 let intent = agreed.get(name).map(AgreedTopic::intent).unwrap_or_default();
                 let mut state = agreed.remove(name).map(|known| known.configs);
                 self.decide_configs(name, configs, Some(&moved), &intent, &mut state);
             }
         }
-        let alarms = self.config_alarms.endangering_records(self.mirror.env.elapsed());
+        let alarms = self.alarms.endangering_records(self.mirror.env.elapsed());
         alarms.into_iter().map(|alarm| LinkerError::refused(alarm.cause, alarm.fix.text)).collect()
     }
 
@@ -171,7 +217,7 @@ impl TopicSync {
 
     /// The record of the producers while they write to the target.
     fn cutover(&self) -> Option<ProducersMove> {
-        if self.mirror.origin() == Side::Target { self.moved.lock().clone() } else { None }
+        if self.mirror.origin() == Side::Target { self.context.moved.lock().clone() } else { None }
     }
 
     /// Also updates the topic's alarms.
@@ -189,13 +235,13 @@ impl TopicSync {
             source,
             target,
             features: self.mirror.features,
-            phase: self.phase(),
+            phase: self.context.phase(),
             moved,
             intent,
             source_bootstrap: &self.mirror.source.config().bootstrap,
         };
         let decisions = compared.decide(agreed);
-        self.config_alarms.update(&compared, &decisions, self.mirror.env.elapsed());
+        self.alarms.update(&compared, &decisions, self.mirror.env.elapsed());
         decisions
     }
 
@@ -216,28 +262,28 @@ impl TopicSync {
             let what = format!("{on_source}, target {}", settings::value(target, key).unwrap_or("unset"));
             let to = match *step {
                 Step::Unsupported => {
-                    self.differ(found, topic, on_source, "the target has no such config");
+                    self.context.differ(found, topic, on_source, "the target has no such config");
                     continue;
                 }
                 Step::Pin | Step::Initialize | Step::Reconcile(Action::Restore(_)) => Side::Target,
-                Step::Reconcile(Action::Copy { .. }) if self.config_alarms.is_ineffective(topic, key) => {
-                    self.differ(found, topic, what, "copied without effect: see the alarm");
+                Step::Reconcile(Action::Copy { .. }) if self.alarms.is_ineffective(topic, key) => {
+                    self.context.differ(found, topic, what, "copied without effect: see the alarm");
                     continue;
                 }
                 Step::Reconcile(Action::Copy { to }) => {
                     if let Some(problem) = store_problem {
-                        self.config_alarms.reject(topic, decision, to, problem);
+                        self.alarms.reject(topic, decision, to, problem);
                         continue;
                     }
                     to
                 }
                 Step::Reconcile(Action::Nothing) => continue,
                 Step::Extended => {
-                    self.differ(found, topic, what, "kept: the target retains records for longer");
+                    self.context.differ(found, topic, what, "kept: the target retains records for longer");
                     continue;
                 }
                 Step::Reconcile(Action::Keep) => {
-                    self.differ(
+                    self.context.differ(
                         found,
                         topic,
                         what,
@@ -246,7 +292,7 @@ impl TopicSync {
                     continue;
                 }
                 Step::Reconcile(Action::Alarm { .. } | Action::Conflict(_)) => {
-                    self.differ(found, topic, what, "not copied: see the alarm");
+                    self.context.differ(found, topic, what, "not copied: see the alarm");
                     continue;
                 }
             };
@@ -272,13 +318,13 @@ impl TopicSync {
                     if let Some(state) = agreed.get_mut(&decision.key) {
                         state.acknowledge_write();
                     }
-                    self.config_alarms.end(topic, &decision.key);
+                    self.alarms.end(topic, &decision.key);
                     if is_copy {
-                        self.config_alarms.acknowledge_copy(topic, decision, self.mirror.env.elapsed());
+                        self.alarms.acknowledge_copy(topic, decision, self.mirror.env.elapsed());
                     }
                 }
                 Some(Err(error)) if is_copy && !error.is_retriable() && !error.is_outcome_unknown() => {
-                    self.config_alarms.reject(topic, decision, side, &error.to_string());
+                    self.alarms.reject(topic, decision, side, &error.to_string());
                 }
                 Some(Err(_)) | None => {}
             }
@@ -326,7 +372,7 @@ impl TopicSync {
                 reported
             };
             if let Some(what) = what {
-                self.differ(found, topic, what, &reported);
+                self.context.differ(found, topic, what, &reported);
             }
         }
         outcomes

@@ -184,7 +184,7 @@ impl OtherTopics {
         for topic in listing.only_on_target.iter().filter(|it| !plan.ignored_topics.contains(it)) {
             let owner =
                 plan.groups.iter().find(|group| group.has_output() && is_state_topic(&group.name, topic));
-            if let Some(group) = owner.filter(|_| !link.follow.identities().contains_key(topic)) {
+            if let Some(group) = owner.filter(|_| !link.topic_sync.identities().contains_key(topic)) {
                 let cause = format!(
                     "changelog topic {topic} exists only on the target, so a rollback of group {} would lose that state",
                     group.name
@@ -195,7 +195,7 @@ impl OtherTopics {
                     )
                 });
                 raised.own.push(Alarm::new(AlarmKind::TargetOnlyChangelog, cause, fix).of_topic(topic));
-            } else if !link.follow.linked.contains(topic) {
+            } else if !link.topic_sync.linked.contains(topic) {
                 raised.own.extend(target_only_alarm(plan, topic));
             }
         }

@@ -101,7 +101,7 @@ pub(super) async fn similar_topic_alarms(
 }
 
 fn fix(link: &Link, topic: &str) -> String {
-    let mirror = if link.follow.adds_topics() {
+    let mirror = if link.topic_sync.adds_topics() {
         format!("add {topic} to `topics:`")
     } else {
         format!("link {topic} as another family, and add it to `uses:`")

@@ -50,7 +50,8 @@ impl TopicSync {
     }
 
     fn change_to_agreed_bytes(&self, name: &str) -> ConfigChange {
-        let agreed = self.agreed.get().remove(name).and_then(|mut topic| topic.configs.remove(MESSAGE_BYTES));
+        let agreed =
+            self.context.agreed.get().remove(name).and_then(|mut topic| topic.configs.remove(MESSAGE_BYTES));
         match agreed.and_then(|agreed| agreed.values().target.clone()) {
             Some(bytes) => ConfigChange::Set(MESSAGE_BYTES.to_owned(), bytes),
             None => ConfigChange::Unset(MESSAGE_BYTES.to_owned()),

@@ -23,11 +23,10 @@ use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::Route;
 use uuid::Uuid;
 
-use crate::link::configs::settings::{Configs, wanted_back};
+use crate::link::configs::settings::{Configs, setting, wanted_back};
 use crate::link::topics::sync::{
     MIRROR_LINK, MIRROR_SOURCE_CLUSTER, MIRROR_SOURCE_TOPIC, MIRROR_STATE, WRITTEN_BACK,
 };
-use crate::link::topics::write_back::setting;
 
 /// How many offsets before the source's end offset are compared.
 const COMPARED_OFFSETS: i64 = 256;

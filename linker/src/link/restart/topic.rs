@@ -29,9 +29,10 @@ use uuid::Uuid;
 
 use super::fence::ONLY_MARKERS;
 use super::write_back::first_mapped_batch;
-use crate::link::topics::adopt::{Content, content, partitions};
+use crate::link::context::{Selected, partitions};
+use crate::link::topics::adopt::{Content, content};
 use crate::link::topics::linked::MirrorOwner;
-use crate::link::topics::sync::{MIRROR_SOURCE_TOPIC, MIRROR_STATE, Selected, TopicSync, WRITTEN_BACK};
+use crate::link::topics::sync::{MIRROR_SOURCE_TOPIC, MIRROR_STATE, TopicSync, WRITTEN_BACK};
 
 /// With ZooKeeper a deletion takes a moment, and any broker's metadata may be outdated.
 const REPLACED_WITHIN: Duration = Duration::from_secs(15);

@@ -12,7 +12,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_linker_base::cluster::removal::permitted_records;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::Recorded;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_groups::positions::{Committed, committed};
@@ -23,10 +22,10 @@ use towpath_plans::gates::shell_option;
 use towpath_plans::removal::Permit;
 use towpath_wire::client::TopicPartition;
 
+use super::Retention;
 use super::retained::first_retained;
 use crate::link::agreements::UncopiedDeletion;
 use crate::link::alarms::one_for_each_topic;
-use crate::link::topics::sync::TopicSync;
 
 /// A delay raises the alarm after this many topic checks, which is a minute by default.
 const TOPIC_CHECKS_UNTIL_ALARM: u32 = 12;
@@ -35,7 +34,7 @@ const TOPIC_CHECKS_UNTIL_ALARM: u32 = 12;
 #[derive(Default)]
 pub(crate) struct Deletions {
     /// `None` for a mirror without a plan, which has no groups.
-    journal: Option<Journal>,
+    pub journal: Option<Journal>,
     /// No group needs the records before these offsets.
     approved: Mutex<BTreeMap<(Side, TopicPartition), i64>>,
     delays: Mutex<BTreeMap<(Side, TopicPartition), Delay>>,
@@ -70,14 +69,7 @@ struct Obstacle {
 /// The responses of one comparison, by group.
 type PolledGroups = BTreeMap<String, Result<Committed, String>>;
 
-impl TopicSync {
-    /// Delays deletions for the groups that `journal` has, and records purges in `ledger`.
-    pub(crate) fn with_journal(mut self, journal: Journal, ledger: Ledger) -> TopicSync {
-        self.purge_evidence.ledger = Some(ledger);
-        self.deletions.journal = Some(journal);
-        self
-    }
-
+impl Retention {
     /// MirrorAppend carries the source's log start offset, so a new partition must wait for the first approval.
     pub(crate) fn withhold_deletions(&self, replicator: &Replicator) {
         if self.mirror.features.has_mirror_topics && self.deletions.journal.is_some() {

@@ -15,27 +15,28 @@ use towpath_plans::changes::{Change, Response, RetentionIntent, respond};
 use towpath_plans::removal::{Basis, EXPIRY_CONFIGS, MIRROR_RETENTION, Permit, Removal, authorize};
 use towpath_wire::client::TopicPartition;
 
+use super::Retention;
 use super::purges::deleted_on_source;
 use crate::link::configs::settings::value;
-use crate::link::configs::sync::ComparedTopics;
-use crate::link::topics::sync::TopicSync;
+use crate::link::configs::sync::{ComparedTopics, ConfigSync};
 
 /// A producer move waits for the comparison. The next comparison examines the remaining partitions.
 const EXAMINATION_MAX: Duration = Duration::from_secs(10);
 const NOT_DELETED: &str = "the target has records that the source has deleted";
 
-impl TopicSync {
+impl Retention {
     /// Examines what the source has deleted, and repeats that on the target while the source is active.
     pub(crate) async fn follow_source_deletions(
         &self,
         compared: &ComparedTopics,
+        configs: &ConfigSync,
         found: &mut BTreeSet<Difference>,
     ) -> Result<(), LinkerError> {
         let examined = tokio::time::timeout(EXAMINATION_MAX, self.examine_purges(&compared.intents)).await;
         if let Ok(Err(error)) = examined {
             tracing::info!(link = %self.mirror.link, %error, "deletions wait for the next comparison");
         }
-        let follows = |change| respond(change, Side::Source, self.phase()) == Response::Follow;
+        let follows = |change| respond(change, Side::Source, self.context.phase()) == Response::Follow;
         if !follows(Change::RecordsDeleted) || !follows(Change::RecordsExpired) {
             return Ok(());
         }
@@ -63,7 +64,7 @@ impl TopicSync {
         let permits = Vec::from_iter(permits.into_values());
         if !self.mirror.features.has_mirror_topics {
             for (id, rejection) in self.delete_on(Side::Target, permits).await? {
-                self.differ(found, &id.topic, NOT_DELETED.into(), &rejection.one_line());
+                self.context.differ(found, &id.topic, NOT_DELETED.into(), &rejection.one_line());
             }
             return Ok(());
         }
@@ -72,7 +73,7 @@ impl TopicSync {
                 placed.replicator.allow_deletion(&permit);
             }
         }
-        self.hand_over_retention(compared, &with_only_copy, found).await;
+        self.hand_over_retention(compared, configs, &with_only_copy, found).await;
         Ok(())
     }
 
@@ -113,6 +114,7 @@ impl TopicSync {
     async fn hand_over_retention(
         &self,
         compared: &ComparedTopics,
+        config_sync: &ConfigSync,
         with_only_copy: &BTreeSet<String>,
         found: &mut BTreeSet<Difference>,
     ) {
@@ -134,8 +136,8 @@ impl TopicSync {
             };
             let Some(permit) = authorize(topic, removal, basis) else { continue };
             let Some(change) = permitted_change(&permit) else { continue };
-            if let Err(error) = self.change_config(Side::Target, topic, &change, &[permit]).await {
-                self.differ(
+            if let Err(error) = config_sync.change_config(Side::Target, topic, &change, &[permit]).await {
+                self.context.differ(
                     found,
                     topic,
                     NOT_DELETED.into(),
@@ -170,7 +172,7 @@ impl TopicSync {
             let Some(permit) =
                 authorize(&id.topic, removal, Basis::DeletedOnActiveSide { before, only_copy })
             else {
-                self.differ(
+                self.context.differ(
                     found,
                     &id.topic,
                     "the source has records that the target has deleted".into(),
@@ -206,15 +208,15 @@ impl TopicSync {
         if let Ok(recorded) = &outcome
             && !recorded.is_empty()
         {
-            let mut agreed = self.agreed.get();
+            let mut agreed = self.context.agreed.get();
             for (id, offsets) in recorded {
                 if let Some(intent) = agreed.get_mut(&id.topic).and_then(|known| known.retention.as_mut()) {
                     intent.note_recorded(side, id.partition, offsets.end);
                 }
             }
-            self.agreed.set(&agreed);
+            self.context.agreed.set(&agreed);
             // The next comparison repeats a save that has failed.
-            let _ = self.agreed.save().await;
+            let _ = self.context.agreed.save().await;
         }
         for (id, unrecorded) in purges {
             let reason = match &outcome {
@@ -223,7 +225,12 @@ impl TopicSync {
                 Err(error) => error.one_line(),
             };
             let what = format!("the {side} has records that the {} has deleted", side.other());
-            self.differ(found, &id.topic, what, &format!("kept until the evidence is written: {reason}"));
+            self.context.differ(
+                found,
+                &id.topic,
+                what,
+                &format!("kept until the evidence is written: {reason}"),
+            );
             if let Some(permit) = permits.remove(&id) {
                 permits.insert(id, permit.limited_to(unrecorded.start));
             }

@@ -9,18 +9,16 @@ use towpath_plans::removal::retention_configs;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{ConfigSource, OffsetSpec, list_offsets};
 
+use super::Retention;
 use super::broker_defaults::{Inherited, Leaders, inherits_new_value};
 use super::purges::deleted_on_source;
 use super::retained::limit;
+use crate::link::agreements::Intents;
 use crate::link::configs::settings::{Configs, are_set_by_link, value};
 use crate::link::configs::sync::Described;
-use crate::link::topics::adopt::partitions;
-use crate::link::topics::sync::{Selected, TopicSync};
+use crate::link::context::{Selected, partitions};
 
-/// By topic.
-pub(crate) type Intents = BTreeMap<String, RetentionIntent>;
-
-impl TopicSync {
+impl Retention {
     /// Also corrects the source's inherited values in `described`.
     pub(crate) async fn update_intents(
         &self,
@@ -74,7 +72,7 @@ impl TopicSync {
             });
             intent.observe(RetentionObserved {
                 period: if incomplete.contains(name) { None } else { self.source_period(name) },
-                phase: self.phase(),
+                phase: self.context.phase(),
                 is_new_copy,
                 configs: configs.collect(),
                 only_on_target_before: only_on_target.remove(name).unwrap_or_default(),
@@ -84,7 +82,7 @@ impl TopicSync {
 
     /// Reads the topic's intent as of the last comparison.
     pub(super) fn with_intent<T>(&self, topic: &str, read: impl FnOnce(&RetentionIntent) -> T) -> Option<T> {
-        self.agreed.with(|agreed| agreed.get(topic)?.retention.as_ref().map(read))
+        self.context.agreed.with(|agreed| agreed.get(topic)?.retention.as_ref().map(read))
     }
 
     fn retained_from(&self, id: &TopicPartition, described: &Described) -> i64 {
@@ -110,7 +108,7 @@ impl TopicSync {
 
     /// The number of the last producer move, if the topic was part of it.
     fn last_move_of(&self, topic: &str) -> Option<u64> {
-        let moved = self.moved.lock();
+        let moved = self.context.moved.lock();
         let moved = moved.as_ref()?;
         moved.topics.iter().any(|name| name == topic).then_some(moved.attempt)
     }

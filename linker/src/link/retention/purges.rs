@@ -25,10 +25,10 @@ use towpath_plans::removal::CLEANUP_POLICY;
 use towpath_wire::client::admin::OffsetSpec;
 use towpath_wire::client::{ClientError, TopicPartition};
 
-use super::intent::Intents;
+use super::Retention;
 use super::retained::{first_retained, limit};
+use crate::link::agreements::Intents;
 use crate::link::alarms::with_other_partitions;
-use crate::link::topics::sync::TopicSync;
 
 /// The clusters' clocks differ, so a record counts as expired this much earlier, but by at most 1% of its retention.
 const CLOCK_SKEW_MS: i64 = 60_000;
@@ -74,7 +74,7 @@ pub(super) fn deleted_on_source(replicator: &Replicator, source_start: i64) -> R
     log.start..before.min(log.end)
 }
 
-impl TopicSync {
+impl Retention {
     /// Examines the partitions of these topics in which something has changed.
     ///
     /// # Errors
@@ -209,7 +209,7 @@ impl TopicSync {
     /// # Errors
     /// A cluster does not respond.
     pub(crate) async fn only_copy_notes(&self) -> Result<Vec<String>, LinkerError> {
-        let _comparing = self.comparing.lock().await;
+        let _comparing = self.context.comparing.lock().await;
         let ids = Vec::from_iter(self.mirror.partitions().iter().map(|placed| placed.replicator.id.clone()));
         for side in [Side::Source, Side::Target] {
             for (id, start) in offsets(self.mirror.client(side), side, &ids, OffsetSpec::Earliest).await? {
@@ -218,9 +218,9 @@ impl TopicSync {
                 }
             }
         }
-        let mut agreed = self.agreed.get();
+        let mut agreed = self.context.agreed.get();
         let mut intents = Intents::new();
-        for topic in self.mirrored() {
+        for topic in self.context.mirrored() {
             let mut intent = agreed.remove(&topic).map(|known| known.intent()).unwrap_or_default();
             intent.continue_in(self.source_period(&topic));
             intents.insert(topic, intent);
@@ -229,20 +229,20 @@ impl TopicSync {
         Ok(self.known_only_copies())
     }
 
-    /// As [`TopicSync::only_copy_notes`], as of the last comparison.
+    /// As [`Retention::only_copy_notes`], as of the last comparison.
     pub(crate) fn known_only_copies(&self) -> Vec<String> {
         let alarms = self.only_copies(|_, _| true);
         alarms.into_iter().map(|alarm| format!("{}; {}", alarm.cause, alarm.fix.text)).collect()
     }
 
-    /// The bundled broker can only continue after a gap by emptying the partition.
+    /// Whether the bundled broker must empty the partition, which is its only way to continue after a gap.
     ///
     /// # Errors
     /// That would delete the only copy of records, or a cluster does not respond.
-    pub(crate) async fn prepare_for_loss(&self, id: &TopicPartition) -> Result<(), LinkerError> {
-        let Some(placed) = self.mirror.partition(id) else { return Ok(()) };
+    pub(crate) async fn needs_emptying(&self, id: &TopicPartition) -> Result<bool, LinkerError> {
+        let Some(placed) = self.mirror.partition(id) else { return Ok(false) };
         if self.mirror.produces() {
-            return Ok(());
+            return Ok(false);
         }
         self.only_copy_notes().await?;
         let positions = placed.replicator.positions();
@@ -255,13 +255,7 @@ impl TopicSync {
                     alarm.fix.text
                 ),
             )),
-            // The broker accepts the next batch only with the new log start offset, which a comparison approves.
-            // The problems of other topics have their own alarms.
-            None if has_gap => {
-                let _ = Box::pin(self.sync_topics()).await;
-                Ok(())
-            }
-            Some(_) | None => Ok(()),
+            Some(_) | None => Ok(has_gap),
         }
     }
 

@@ -15,6 +15,7 @@ use towpath_wire::private::{ADOPTING, TOPIC_USE};
 use super::create::{TopicCreator, WantedTopic};
 use super::sync::{MIRROR_LINK, MIRROR_STATE, TopicSync};
 use crate::link::configs::settings::Configs;
+use crate::link::context::partitions;
 
 const SIZE_LIMIT: &str = "max.message.bytes";
 /// The time for a config to reach the leaders.
@@ -44,10 +45,6 @@ pub async fn content(target: &Client, name: &str, topic: &TopicMetadata) -> Resu
     })
 }
 
-pub(crate) fn partitions(name: &str, topic: &TopicMetadata) -> Vec<TopicPartition> {
-    topic.partitions.iter().map(|partition| TopicPartition::new(name, partition.index)).collect()
-}
-
 /// Whether the bundled broker replaces a topic with these configs by a mirror topic, if the topic is empty.
 pub fn is_replaceable(target: &Client, configs: &Configs) -> bool {
     let value = |key: &str| configs.get(key).and_then(|config| config.value.as_deref()).unwrap_or("");
@@ -65,7 +62,8 @@ impl TopicSync {
     ) -> Result<bool, LinkerError> {
         let target = &self.mirror.target;
         // Stale metadata can still show the topic that a running mirror has replaced.
-        if self.mirrored().contains(name) || content(target, name, existing).await? != Content::Unused {
+        if self.context.mirrored().contains(name) || content(target, name, existing).await? != Content::Unused
+        {
             return Ok(false);
         }
         let failed = || LinkerError::cluster(Side::Target, format!("describe {name}"));

@@ -15,10 +15,9 @@ use towpath_plans::model::format_count;
 use towpath_wire::client::admin::{NewTopic, TopicDefaults, create_topic, create_topics, topic_defaults};
 use towpath_wire::client::{Client, ClientError};
 
-use super::durability::SourceDurability;
 use super::mutations::Mutations;
-use super::sync::OWN_CONFIGS;
-use crate::link::configs::settings::RETAINING;
+use crate::link::configs::durability::SourceDurability;
+use crate::link::configs::settings::{OWN_CONFIGS, RETAINING};
 use crate::link::rejections::{Rejections, is_rejection};
 
 const DEFAULTS_AGE_MAX: Duration = Duration::from_secs(600);

@@ -15,7 +15,8 @@ use towpath_plans::topics::identity::{TopicChange, TopicState};
 use towpath_wire::client::ClusterMetadata;
 
 use super::linked::Occasion;
-use super::sync::{Selected, TopicSync};
+use super::sync::TopicSync;
+use crate::link::context::Selected;
 
 /// How long a topic must be missing to count as deleted, on a cluster that lists others.
 const GONE_FOR: Duration = Duration::from_secs(2);

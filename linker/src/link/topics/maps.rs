@@ -49,7 +49,7 @@ impl TopicSync {
         let (mirror, id) = (&self.mirror, &replicator.id);
         let ids = incarnation(replicator.source_topic_id(), target_id);
         // The map may be that of a cancelled link, whose topic has been deleted on the target since.
-        let has_moved = self.moved.lock().is_some();
+        let has_moved = self.context.moved.lock().is_some();
         let known =
             mirror.maps.get(id).filter(|known| has_moved || known.lock().incarnation().target == ids.target);
         if known.is_none() && !mirror.produces() {
@@ -59,7 +59,7 @@ impl TopicSync {
             moved.topics.contains(&id.topic)
                 && moved.ends.iter().any(|end| (&end.topic, end.partition) == (&id.topic, id.partition))
         };
-        if known.is_none() && self.moved.lock().as_ref().is_some_and(had_map) {
+        if known.is_none() && self.context.moved.lock().as_ref().is_some_and(had_map) {
             // With a new offset map, every record would be written twice.
             let reason = format!("{id}: the offset map is missing from the object store");
             let fix =

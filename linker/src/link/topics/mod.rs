@@ -4,7 +4,6 @@ pub mod adopt;
 mod awaited_offsets;
 pub mod claims;
 pub mod create;
-pub(crate) mod durability;
 mod gone;
 pub(crate) mod linked;
 pub mod maps;

@@ -28,7 +28,7 @@ impl TopicSync {
     /// # Errors
     /// A cluster does not respond, or a partition is still not mirrored.
     pub(crate) async fn check_new_partitions(&self) -> Result<(), LinkerError> {
-        let topics = Vec::from_iter(self.mirrored());
+        let topics = Vec::from_iter(self.context.mirrored());
         let listed = self.list_topics(&topics, self.followed_sides()).await?;
         let deadline = self.mirror.env.elapsed() + NEW_PARTITIONS_WAIT_MAX;
         match self.await_new_partitions(&listed, deadline).await {

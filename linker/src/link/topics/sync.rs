@@ -19,14 +19,14 @@ use towpath_api::Difference;
 use towpath_linker_base::cluster::removal::alter_topic;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::schedule::PollKind;
+use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::partition::replicator::{CopiedLog, Direction, HaltKind, Replicator};
 use towpath_linker_mirror::{Mirror, MirroredPartition, SourceTopic};
 use towpath_plans::alarms::{Alarm, AlarmKind};
-use towpath_plans::changes::Phase;
 use towpath_plans::gates::Resource;
 use towpath_plans::start::Omitted;
-use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::admin::{
     ConfigChange, NewTopic, OffsetSpec, create_partitions, describe_topic_configs, list_offsets,
 };
@@ -36,21 +36,18 @@ use uuid::Uuid;
 
 use super::claims::TopicClaims;
 use super::create::{TopicCreator, WantedTopic};
-use super::durability::SourceDurability;
 use super::gone::GoneSince;
 use super::linked::LinkedTopics;
 use super::maps::occupied;
 use super::mutations::Mutations;
 use crate::link::access::permissions::lacking;
-use crate::link::agreements::{AgreedTopics, Stored};
-use crate::link::configs::alarms::ConfigAlarms;
+use crate::link::agreements::UncopiedDeletion;
+use crate::link::configs::durability::SourceDurability;
 use crate::link::configs::settings;
-use crate::link::configs::sync::TopicChange;
-use crate::link::rejections::Rejections;
+use crate::link::configs::sync::{ComparedTopics, ConfigSync};
+use crate::link::context::{Selected, SyncContext};
+use crate::link::retention::Retention;
 use crate::link::retention::broker_defaults::Leaders;
-use crate::link::retention::delays::Deletions;
-use crate::link::retention::purge_evidence::PurgeEvidence;
-use crate::link::retention::purges::Purges;
 
 /// Config of a mirror topic: the link that may write it.
 pub const MIRROR_LINK: &str = "towpath.mirror.link";
@@ -91,15 +88,10 @@ pub struct TopicSync {
     selection: TopicSelection,
     omitted: Omitted,
     lister: Arc<TopicLister>,
-    /// The journal's record of the producers, if they have ever moved.
-    pub(crate) moved: Mutex<Option<ProducersMove>>,
-    differences: Mutex<BTreeSet<Difference>>,
     /// What kept each topic from being mirrored at the last comparison that observed it.
     alarms: Mutex<BTreeMap<String, Alarm>>,
     /// Source topic IDs as first seen by this link.
     identities: Mutex<BTreeMap<String, Uuid>>,
-    /// Locked during a comparison, so that the mirror does not change its direction meanwhile.
-    pub(crate) comparing: tokio::sync::Mutex<()>,
     /// When the next comparison would be due if it were not stretched, on the monotonic clock. `None` if it is not.
     unstretched_due: Mutex<Option<Duration>>,
     /// The gates of many groups share one comparison.
@@ -110,12 +102,9 @@ pub struct TopicSync {
     /// `None` if the target's topics name their link.
     pub(crate) claims: Option<TopicClaims>,
     pub(super) source_mutations: Mutations,
-    pub(crate) rejected_changes: Rejections<TopicChange>,
-    pub(crate) agreed: Stored<AgreedTopics>,
-    pub(crate) config_alarms: ConfigAlarms,
-    pub(crate) deletions: Deletions,
-    pub(crate) purges: Purges,
-    pub(crate) purge_evidence: PurgeEvidence,
+    pub(crate) context: Arc<SyncContext>,
+    pub(crate) configs: ConfigSync,
+    pub(crate) retention: Retention,
     /// The source's topics that the plan selects, and that the link cannot add after the producer cutover.
     pub(super) late_topics: Mutex<Vec<String>>,
 }
@@ -133,18 +122,15 @@ impl TopicProblem {
 }
 
 impl TopicSync {
-    /// `moved` is the journal's record of the producers, if they have ever moved.
-    pub fn new(mirror: Arc<Mirror>, selection: TopicSelection, moved: Option<ProducersMove>) -> TopicSync {
+    pub fn new(context: SyncContext, selection: TopicSelection) -> TopicSync {
+        let context = Arc::new(context);
         TopicSync {
-            mirror,
+            mirror: context.mirror.clone(),
             selection,
             omitted: Omitted::default(),
             lister: Arc::default(),
-            moved: Mutex::new(moved),
-            differences: Mutex::default(),
             alarms: Mutex::default(),
             identities: Mutex::default(),
-            comparing: tokio::sync::Mutex::default(),
             unstretched_due: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
             gone_since: GoneSince::default(),
@@ -152,12 +138,9 @@ impl TopicSync {
             creator: Arc::default(),
             claims: None,
             source_mutations: Mutations::default(),
-            rejected_changes: Rejections::default(),
-            agreed: Stored::default(),
-            config_alarms: ConfigAlarms::default(),
-            deletions: Deletions::default(),
-            purges: Purges::default(),
-            purge_evidence: PurgeEvidence::default(),
+            configs: ConfigSync::new(context.clone()),
+            retention: Retention::new(context.clone()),
+            context,
             late_topics: Mutex::default(),
         }
     }
@@ -167,9 +150,9 @@ impl TopicSync {
         TopicSync { creator, ..self }
     }
 
-    /// Keeps the configs that the clusters agree on in the store, instead of only in memory.
-    pub(crate) fn with_agreed(self, agreed: Stored<AgreedTopics>) -> TopicSync {
-        TopicSync { agreed, ..self }
+    /// Delays deletions for the groups that `journal` has, and records purges in `ledger`.
+    pub(crate) fn with_journal(self, journal: Journal, ledger: Ledger) -> TopicSync {
+        TopicSync { retention: self.retention.with_journal(journal, ledger), ..self }
     }
 
     /// Claims each topic of a Kafka target before it is mirrored.
@@ -190,30 +173,21 @@ impl TopicSync {
 
     /// Differences that the last comparison found, with what was done about them.
     pub fn differences(&self) -> Vec<Difference> {
-        self.differences.lock().iter().cloned().collect()
+        self.context.differences.lock().iter().cloned().collect()
     }
 
     /// What keeps topics from being mirrored, and the changes that the link does not follow.
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         let mut alarms: Vec<Alarm> = self.alarms.lock().values().cloned().collect();
-        alarms.extend(self.config_alarms.all(self.mirror.env.elapsed()));
-        alarms.extend(self.deletion_alarms());
-        alarms.extend(self.purge_alarms());
+        alarms.extend(self.configs.alarms());
+        alarms.extend(self.retention.deletion_alarms());
+        alarms.extend(self.retention.purge_alarms());
         alarms.extend(self.late_topics_alarm());
         alarms
     }
 
     pub(super) fn has_problem_with(&self, topic: &str) -> bool {
         self.alarms.lock().contains_key(topic)
-    }
-
-    /// The groups' routes do not matter for a change of a topic.
-    pub(crate) fn phase(&self) -> Phase {
-        match self.mirror.direction() {
-            Direction::Forward => Phase::Linked,
-            Direction::Back if self.mirror.features.forwards_producers => Phase::WritingBack,
-            Direction::Back => Phase::BothWays,
-        }
     }
 
     /// The source's topic IDs by name, as of the last comparison.
@@ -298,7 +272,7 @@ impl TopicSync {
 
     /// On a large source, a pattern may miss the topics that are younger than `age_max`.
     async fn sync_with_listing(&self, age_max: Duration) -> Result<(), LinkerError> {
-        let _comparing = self.comparing.lock().await;
+        let _comparing = self.context.comparing.lock().await;
         let compared = match self.mirror.direction() {
             Direction::Forward => self.sync_from_source(age_max).await,
             Direction::Back => self.sync_from_target(age_max).await,
@@ -306,7 +280,7 @@ impl TopicSync {
         let now = self.mirror.env.elapsed();
         self.creator.end_comparison(now);
         self.source_mutations.disconnect();
-        self.rejected_changes.prune(now);
+        self.configs.end_comparison(now);
         compared?;
         self.trim_maps().await
     }
@@ -377,9 +351,40 @@ impl TopicSync {
         }
         selected.retain(|name, topic| !self.is_recreated(name, topic));
         self.compare_replicas(&selected, &placed_on, &mut found);
-        let compared = Box::pin(self.follow_configs(&selected, &placed_on, &mut found)).await?;
-        Box::pin(self.follow_source_deletions(&compared, &mut found)).await?;
+        Box::pin(self.sync_configs_and_retention(&selected, &placed_on, &mut found)).await?;
         self.set_findings(found, problems, &source)
+    }
+
+    /// `target` has the target's topics.
+    pub(super) async fn sync_configs_and_retention(
+        &self,
+        selected: &Selected<'_>,
+        target: &ClusterMetadata,
+        found: &mut BTreeSet<Difference>,
+    ) -> Result<(), LinkerError> {
+        let names: Vec<&str> = selected.keys().map(|name| name.as_str()).collect();
+        let mut described = self.configs.describe_configs(&names).await?;
+        Box::pin(self.claim_upstream_of_mirror_topics(&described, selected, target)).await?;
+        let mut intents = self.configs.known_intents(selected, target, &described);
+        Box::pin(self.retention.update_intents(selected, &mut described, &mut intents)).await;
+        let compared = ComparedTopics { described, intents };
+        let uncopied =
+            |topic: &str, stored: &[UncopiedDeletion]| self.retention.uncopied_deletions(topic, stored);
+        Box::pin(self.configs.reconcile(selected, target, &compared, uncopied, found)).await;
+        Box::pin(self.retention.follow_source_deletions(&compared, &self.configs, found)).await
+    }
+
+    /// Prepares a partition of the bundled broker to continue after a gap.
+    ///
+    /// # Errors
+    /// That would delete the only copy of records, or a cluster does not respond.
+    pub(crate) async fn prepare_for_loss(&self, id: &TopicPartition) -> Result<(), LinkerError> {
+        if self.retention.needs_emptying(id).await? {
+            // The broker accepts the next batch only with the new log start offset, which a comparison approves.
+            // The problems of other topics have their own alarms.
+            let _ = Box::pin(self.sync_topics()).await;
+        }
+        Ok(())
     }
 
     /// Stores the differences, and the problems that prevent mirroring.
@@ -392,10 +397,10 @@ impl TopicSync {
         problems: Vec<TopicProblem>,
         source: &ClusterMetadata,
     ) -> Result<(), LinkerError> {
-        if *self.differences.lock() != found {
+        if *self.context.differences.lock() != found {
             self.mirror.schedule.mark_active();
         }
-        *self.differences.lock() = found;
+        *self.context.differences.lock() = found;
         update_alarms(&mut self.alarms.lock(), &problems, source);
         problems.into_iter().next().map_or(Ok(()), |problem| Err(problem.error))
     }
@@ -425,7 +430,7 @@ impl TopicSync {
         if self.selection.patterns.is_empty() && !names.is_empty() {
             return source.metadata(&Vec::from_iter(&names)).await.map_err(failed());
         }
-        names.extend(self.mirrored());
+        names.extend(self.context.mirrored());
         if !self.lister.is_small() {
             // The shared listing only supplies names. Leaders and topic IDs must be current.
             let listed = self.lister.list(source, Side::Source, age_max).await?;
@@ -467,11 +472,6 @@ impl TopicSync {
         let mut topics = self.source_topics(age_max).await?.topics;
         topics.retain(|name, topic| topic.error.is_none() && self.selection.selects(name, topic));
         Ok(topics.into_keys().collect())
-    }
-
-    /// The topics that have partitions in the mirror.
-    pub(crate) fn mirrored(&self) -> BTreeSet<String> {
-        self.mirror.partitions().into_iter().map(|placed| placed.replicator.id.topic.clone()).collect()
     }
 
     pub(crate) async fn target_topics(
@@ -625,7 +625,12 @@ impl TopicSync {
                 .send(target, request)
                 .await
                 .map_err(LinkerError::cluster(Side::Target, what))?;
-            self.differ(found, name, format!("partitions: source {partitions}, target {held}"), "extended");
+            self.context.differ(
+                found,
+                name,
+                format!("partitions: source {partitions}, target {held}"),
+                "extended",
+            );
         }
         Ok(())
     }
@@ -659,7 +664,8 @@ impl TopicSync {
                 .with_config(MIRROR_SOURCE_TOPIC, topic.topic_id.to_string())
                 .with_config(MIRROR_STATE, MIRRORING);
             // The bundled broker only reports the factor, for the tools that manage the topic.
-            new.replication_factor = i16::try_from(super::durability::replicas(topic).max(1)).unwrap_or(-1);
+            new.replication_factor =
+                i16::try_from(crate::link::configs::durability::replicas(topic).max(1)).unwrap_or(-1);
         }
         for (key, value) in settings::wanted_on(self.mirror.features, &configs) {
             new = new.with_config(key, value);
@@ -746,7 +752,12 @@ impl TopicSync {
             {
                 let warning = "warning: the target tolerates fewer broker failures; add replicas with \
                      kafka-reassign-partitions.sh";
-                self.differ(found, name, format!("replicas: source {source}, target {target}"), warning);
+                self.context.differ(
+                    found,
+                    name,
+                    format!("replicas: source {source}, target {target}"),
+                    warning,
+                );
             }
         }
     }
@@ -789,12 +800,13 @@ impl TopicSync {
         let mirrored = self.mirrored_id(&id.topic, topic_id);
         // The clusters' leader epochs are unrelated, and after a producer move the target's log may have
         // epochs of both.
-        let has_moved = self.moved.lock().as_ref().is_some_and(|moved| moved.topics.contains(&id.topic));
+        let has_moved =
+            self.context.moved.lock().as_ref().is_some_and(|moved| moved.topics.contains(&id.topic));
         let last_epoch = if has_moved { -1 } else { held.last_epoch };
         let held = CopiedLog { last_epoch, ..held };
         let mut replicator = Replicator::new(id, mirrored, self.mirror.direction(), held);
         replicator.start = self.start_of(&replicator.id, mirrored);
-        self.withhold_deletions(&replicator);
+        self.retention.withhold_deletions(&replicator);
         if !mirrored.is_nil() && !topic_id.is_nil() && mirrored != topic_id {
             let reason = format!(
                 "topic {} was deleted and re-created on the source: its id is {topic_id}, but the mirror was \
@@ -830,23 +842,12 @@ impl TopicSync {
         }
         Ok(held)
     }
-
-    pub(crate) fn differ(&self, found: &mut BTreeSet<Difference>, topic: &str, what: String, outcome: &str) {
-        let difference = Difference { topic: topic.into(), what, outcome: outcome.into() };
-        if !self.differences.lock().contains(&difference) {
-            tracing::info!(topic, what = %difference.what, outcome, "source topic and mirror topic differ");
-        }
-        found.insert(difference);
-    }
 }
 
 /// Which broker leads a partition; a topic that was re-created may have partitions that its mirror lacks.
 fn leader_at(cluster: &ClusterMetadata, id: &TopicPartition) -> Option<i32> {
     cluster.topics.get(&id.topic)?.partition(id.partition)?.leader
 }
-
-/// The source's topics that a link mirrors, by name.
-pub(crate) type Selected<'a> = BTreeMap<&'a String, &'a TopicMetadata>;
 
 /// The minimum interval between comparisons.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -856,8 +857,6 @@ const CREATED_WITHIN: Duration = Duration::from_secs(10);
 const REFRESH_MAX: Duration = Duration::from_secs(10);
 const STARTS_AT_ONCE: usize = 32;
 const UNKNOWN: ResponseError = ResponseError::UnknownTopicOrPartition;
-/// Prefix of Towpath's own configs.
-pub(crate) const OWN_CONFIGS: &str = "towpath.";
 
 /// Gives each topic the alarm of its first problem. A topic that the source has not described was not compared,
 /// and keeps its alarm.

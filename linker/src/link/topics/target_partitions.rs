@@ -10,7 +10,8 @@ use towpath_plans::changes::{Change, Response, respond};
 use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::create_partitions;
 
-use super::sync::{Selected, TopicProblem, TopicSync};
+use super::sync::{TopicProblem, TopicSync};
+use crate::link::context::Selected;
 use crate::link::retention::purges::relink_steps;
 
 impl TopicSync {
@@ -21,7 +22,8 @@ impl TopicSync {
         target: &ClusterMetadata,
         found: &mut BTreeSet<Difference>,
     ) -> Vec<TopicProblem> {
-        let follows = respond(Change::PartitionsAdded, Side::Target, self.phase()) == Response::Follow;
+        let follows =
+            respond(Change::PartitionsAdded, Side::Target, self.context.phase()) == Response::Follow;
         let mut problems = Vec::new();
         for (name, topic) in selected {
             let name = name.as_str();
@@ -31,13 +33,13 @@ impl TopicSync {
                 continue;
             }
             if !follows {
-                let relink = relink_steps(self.has_only_copy(name));
+                let relink = relink_steps(self.retention.has_only_copy(name));
                 problems.push(TopicProblem::new(name, keys_would_move(name, on_source, on_target, relink)));
             } else if let Err(error) = self.extend_source(name, on_target as i32).await {
                 problems.push(TopicProblem::new(name, error));
             } else {
                 let what = format!("partitions: source {on_source}, target {on_target}");
-                self.differ(found, name, what, "partitions added on the source");
+                self.context.differ(found, name, what, "partitions added on the source");
             }
         }
         problems

@@ -12,9 +12,10 @@ use towpath_plans::transition::ProducersMove;
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{LinkTopicState, LinkTopicsRequest, PartitionEnd, TopicsOp, Writes};
 
-use super::sync::{Selected, TopicProblem, TopicSync};
-use crate::link::configs::settings::wanted_back;
+use super::sync::{TopicProblem, TopicSync};
+use crate::link::configs::settings::{setting, wanted_back};
 use crate::link::configs::sync::Described;
+use crate::link::context::Selected;
 
 /// For this many topic checks after a cutover, a broker with outdated metadata may report the earlier side.
 const CHECKS_UNTIL_KNOWN: u64 = 6;
@@ -22,7 +23,7 @@ const CHECKS_UNTIL_KNOWN: u64 = 6;
 impl TopicSync {
     /// Records that the producers have moved, or are about to move.
     pub fn set_moved(&self, moved: ProducersMove) {
-        *self.moved.lock() = Some(moved);
+        *self.context.moved.lock() = Some(moved);
     }
 
     /// Compares both clusters once.
@@ -30,11 +31,11 @@ impl TopicSync {
     /// # Errors
     /// A cluster does not respond, or a topic is gone. Of several problems the first is returned.
     pub(super) async fn sync_from_target(&self, age_max: Duration) -> Result<(), LinkerError> {
-        let moved = self.moved.lock().clone();
-        let mut names: BTreeSet<String> = self.mirrored();
+        let moved = self.context.moved.lock().clone();
+        let mut names: BTreeSet<String> = self.context.mirrored();
         names.extend(moved.iter().flat_map(|moved| moved.topics.iter().cloned()));
         // Producers are still at the source for a while, where their owners may add topics and partitions.
-        let follows = |change, side| respond(change, side, self.phase()) == Response::Follow;
+        let follows = |change, side| respond(change, side, self.context.phase()) == Response::Follow;
         if self.adds_topics() {
             names.extend(self.selected().await?.into_iter().map(|id| id.topic));
         } else {
@@ -71,8 +72,7 @@ impl TopicSync {
             }
         }
         if let Some(moved) = moved.filter(|_| !selected.is_empty()) {
-            let compared = Box::pin(self.follow_configs(&selected, &target, &mut found)).await?;
-            Box::pin(self.follow_source_deletions(&compared, &mut found)).await?;
+            Box::pin(self.sync_configs_and_retention(&selected, &target, &mut found)).await?;
             if follows(Change::RecordsDeleted, Side::Target) {
                 self.delete_at_source(&moved, &mut found, &mut problems).await?;
             }
@@ -82,7 +82,7 @@ impl TopicSync {
 
     /// Whether the link can mirror a further topic in its current phase.
     pub(crate) fn adds_topics(&self) -> bool {
-        respond(Change::TopicCreated, Side::Source, self.phase()) == Response::Follow
+        respond(Change::TopicCreated, Side::Source, self.context.phase()) == Response::Follow
     }
 
     pub(crate) fn late_topics(&self) -> Vec<String> {
@@ -111,10 +111,10 @@ impl TopicSync {
     /// # Errors
     /// A cluster does not respond.
     pub async fn settings_left(&self) -> Result<Vec<String>, LinkerError> {
-        let topics = self.mirrored();
+        let topics = self.context.mirrored();
         let names: Vec<&str> = topics.iter().map(String::as_str).collect();
         let mut left = Vec::new();
-        for (name, Described { source, target }) in self.describe_configs(&names).await? {
+        for (name, Described { source, target }) in self.configs.describe_configs(&names).await? {
             left.extend(wanted_back(&source, &target).keys().map(|key| setting(&name, key)));
         }
         Ok(left)
@@ -158,15 +158,11 @@ impl TopicSync {
             each.map(|(index, before)| (TopicPartition::new(topic.topic.as_str(), index as i32), *before))
         });
         let deleted = Vec::from_iter(deleted);
-        for (id, error) in Box::pin(self.follow_target_deletions(deleted, found)).await? {
+        for (id, error) in Box::pin(self.retention.follow_target_deletions(deleted, found)).await? {
             problems.push(TopicProblem::new(&id.topic, error));
         }
         Ok(())
     }
-}
-
-pub(crate) fn setting(topic: &str, key: &str) -> String {
-    format!("{topic} {key}")
 }
 
 fn gone(family: &str, name: &str) -> TopicProblem {

@@ -30,7 +30,7 @@ impl Topics {
         let mut changes = TopicChanges::default();
         if Safeguard::TopicIds.is_on() {
             for owner in self.owning_links() {
-                changes.merge(owner.link.follow.linked.changes());
+                changes.merge(owner.link.topic_sync.linked.changes());
             }
         }
         changes
@@ -64,13 +64,14 @@ impl Topics {
     ) -> Result<Option<ChangedTopic>, LinkerError> {
         let topics: BTreeSet<String> = topics.iter().cloned().collect();
         let Listing { metadata, by_link } = Box::pin(self.changes_by_link(&topics, BOTH_SIDES)).await?;
-        if let Some(changed) = by_link.iter().find_map(|(owner, changes)| owner.link.follow.first_of(changes))
+        if let Some(changed) =
+            by_link.iter().find_map(|(owner, changes)| owner.link.topic_sync.first_of(changes))
         {
             return Ok(Some(changed));
         }
         for (owner, _) in &by_link {
             let deadline = owner.link.env.elapsed() + NEW_PARTITIONS_WAIT_MAX;
-            let unmirrored = owner.link.follow.await_new_partitions(&metadata, deadline).await;
+            let unmirrored = owner.link.topic_sync.await_new_partitions(&metadata, deadline).await;
             if unmirrored.is_some() && verb == MoveKind::Cutover {
                 return Ok(unmirrored);
             }
@@ -92,12 +93,12 @@ impl Topics {
         let (owners, linked) = self.owners_and_linked(&topics);
         let Some(first) = owners.first() else { return Ok(None) };
         let mut sides = BOTH_SIDES.to_vec();
-        sides.retain(|side| owners.iter().any(|owner| owner.link.follow.followed_sides().contains(side)));
-        let listed = first.link.follow.list_topics(&linked, &sides).await?;
+        sides.retain(|side| owners.iter().any(|owner| owner.link.topic_sync.followed_sides().contains(side)));
+        let listed = first.link.topic_sync.list_topics(&linked, &sides).await?;
         let deadline = first.link.env.elapsed() + wait_max;
         let mut unmirrored = None;
         for owner in &owners {
-            let of_link = owner.link.follow.await_new_partitions(&listed, deadline).await;
+            let of_link = owner.link.topic_sync.await_new_partitions(&listed, deadline).await;
             unmirrored = unmirrored.or(of_link);
         }
         Ok(unmirrored)
@@ -111,10 +112,10 @@ impl Topics {
     ) -> Result<Listing, LinkerError> {
         let (owners, linked) = self.owners_and_linked(topics);
         let Some(first) = owners.first() else { return Ok(Listing::default()) };
-        let listed = first.link.follow.list_topics(&linked, sides).await?;
+        let listed = first.link.topic_sync.list_topics(&linked, sides).await?;
         let mut by_link = Vec::new();
         for owner in owners {
-            let changes = owner.link.follow.changes_in(topics, &listed).await?;
+            let changes = owner.link.topic_sync.changes_in(topics, &listed).await?;
             by_link.push((owner, changes));
         }
         Ok(Listing { metadata: listed, by_link })
@@ -126,7 +127,7 @@ impl Topics {
         let mut linked = Vec::new();
         if !topics.is_empty() {
             for owner in self.owning_links() {
-                let own = owner.link.follow.linked_among(topics);
+                let own = owner.link.topic_sync.linked_among(topics);
                 if !own.is_empty() {
                     linked.extend(own);
                     owners.push(owner);

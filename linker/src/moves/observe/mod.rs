@@ -148,7 +148,7 @@ impl Observer<'_> {
         for links in owning_links.chunks(COMPARISONS_AT_ONCE) {
             let mut comparisons = Vec::new();
             for owner in links {
-                comparisons.push(owner.link.follow.refresh_for_gates());
+                comparisons.push(owner.link.topic_sync.refresh_for_gates());
             }
             join_all(comparisons).await;
         }
@@ -642,7 +642,7 @@ impl Observer<'_> {
             .topics
             .owning_links()
             .into_iter()
-            .flat_map(|owning_link| owning_link.link.follow.differences());
+            .flat_map(|owning_link| owning_link.link.topic_sync.differences());
         let read = all.filter(|difference| topics.contains(&difference.topic));
         read.map(|difference| format!("{}: {}: {}", difference.topic, difference.what, difference.outcome))
             .collect()

@@ -46,7 +46,7 @@ async fn timestamp_bounds_apply_on_the_target_only_while_producers_are_there() {
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     assert_eq!([config(&estate.source, BEFORE).await, config(&estate.target, BEFORE).await], ["60000"; 2]);
     set(&estate.target, BEFORE, "90000").await;
-    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
+    estate.service.family(FAMILY).unwrap().link.topic_sync.sync_topics().await.unwrap();
     assert_eq!([config(&estate.source, BEFORE).await, config(&estate.target, BEFORE).await], ["90000"; 2]);
 
     assert_done(&estate.move_producers(MoveKind::Rollback).await);

@@ -24,7 +24,15 @@ async fn link_pattern(estate: &Estate) {
 }
 
 async fn compare_topics(estate: &Estate) -> Result<(), String> {
-    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.map_err(|error| error.one_line())
+    estate
+        .service
+        .family(FAMILY)
+        .unwrap()
+        .link
+        .topic_sync
+        .sync_topics()
+        .await
+        .map_err(|error| error.one_line())
 }
 
 async fn add_topic(estate: &Estate, suffix: usize, partitions: i32) {

@@ -162,7 +162,7 @@ async fn fewer_replicas_and_unclean_elections_on_the_target_are_warnings() {
         assert!(differences.iter().any(|one| one.starts_with(warning)), "{differences:#?}");
     }
     estate.target.rules.lock().followers = 2;
-    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
+    estate.service.family(FAMILY).unwrap().link.topic_sync.sync_topics().await.unwrap();
     assert!(!estate.differences().iter().any(|one| one.starts_with("replicas")));
     estate.stop().await;
 }

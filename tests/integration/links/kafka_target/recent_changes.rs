@@ -118,7 +118,7 @@ async fn a_rollback_after_the_producer_cutover_commits_the_start_of_a_new_partit
 async fn a_record_that_needs_a_raised_size_limit_is_mirrored() {
     let estate = Estate::checking_topics_every(NEVER_MS, &[("max.message.bytes", "62")]).await;
     estate.link().await;
-    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
+    estate.service.family(FAMILY).unwrap().link.topic_sync.sync_topics().await.unwrap();
     set(&estate.source, "max.message.bytes", "100000").await;
     produce(&estate.source.client, &partition(), 1).await.unwrap();
     estate.mirrored(Side::Source, 1).await;

@@ -28,7 +28,7 @@ async fn cut_over() -> Estate {
 
 async fn alarms_after_sync(estate: &Estate) -> String {
     let running = estate.service.family(FAMILY).unwrap();
-    running.link.follow.sync_topics().await.unwrap();
+    running.link.topic_sync.sync_topics().await.unwrap();
     status::family(&running).alarms.join("\n")
 }
 
@@ -139,7 +139,7 @@ async fn partitions_that_only_the_target_has_raise_an_alarm_until_the_source_has
     estate.link().await;
     create_partitions(&estate.target.client, TOPIC, 3).await.unwrap();
     let running = estate.service.family(FAMILY).unwrap();
-    running.link.follow.sync_topics().await.unwrap_err();
+    running.link.topic_sync.sync_topics().await.unwrap_err();
     let alarms = status::family(&running).alarms.join("\n");
     assert!(alarms.contains("topic views has 3 partitions on the target, but 1 on the source"), "{alarms}");
     create_partitions(&estate.source.client, TOPIC, 3).await.unwrap();

@@ -210,7 +210,7 @@ impl RestrictedService {
         self.await_value(side, item, agreed).await;
         // The link must have seen the agreement before the next row undoes it on one side.
         let running = self.service.family(FAMILY).unwrap();
-        let compared = async || Ok(running.link.follow.sync_topics().await.ok());
+        let compared = async || Ok(running.link.topic_sync.sync_topics().await.ok());
         wait::until("a comparison of the topics", LIMIT, compared).await.unwrap();
         running.access.as_ref().unwrap().sync().await;
     }

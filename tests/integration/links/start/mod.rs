@@ -99,7 +99,7 @@ async fn link(estate: &Estate, keys: &str) -> Result<Vec<String>, String> {
 
 /// Waits until the link has mirrored and compared everything.
 async fn sync_and_compare(estate: &Estate) {
-    estate.service.family(FAMILY).unwrap().link.follow.sync_topics().await.unwrap();
+    estate.service.family(FAMILY).unwrap().link.topic_sync.sync_topics().await.unwrap();
     estate.assert_equal().await;
 }
 

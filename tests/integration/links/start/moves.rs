@@ -143,7 +143,7 @@ async fn a_deletion_on_the_target_spares_the_omitted_records_and_still_blocks_th
         move_everything(&estate).await;
         let before = log_start(&estate.target.client, &id).await + 10;
         assert!(delete_records(&estate.target.client, &[(id.clone(), before)]).await.unwrap()[&id].is_ok());
-        let follow = estate.service.family(FAMILY).unwrap().link.follow.clone();
+        let follow = estate.service.family(FAMILY).unwrap().link.topic_sync.clone();
         follow.sync_topics().await.unwrap();
         assert_eq!(log_start(&estate.source.client, &id).await, 0);
         assert_says(&complete(&estate, true).await, "still retains: views-0 (source offsets 30 to 39)");

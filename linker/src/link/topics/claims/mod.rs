@@ -22,7 +22,8 @@ use towpath_wire::client::admin::{CommitAs, CommittedOffset, offset_commit};
 use towpath_wire::client::{Client, ClientError, ClusterMetadata, To, TopicPartition};
 
 pub(crate) use self::opposing::{chained_topics, opposed_by, opposing_links};
-use super::sync::{Selected, TopicProblem, TopicSync};
+use super::sync::{TopicProblem, TopicSync};
+use crate::link::context::Selected;
 
 /// Kafka stores the metadata of this offset too, but the admin client and the lag monitors that use OffsetFetch
 /// omit the partition. Any real offset would add a false lag to their sums.

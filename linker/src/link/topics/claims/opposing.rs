@@ -13,7 +13,8 @@ use towpath_wire::private::MIRROR_APPEND;
 use super::{ClaimsByTopic, Outcome, RESPONSE_MAX, TopicClaims, read_claims, release_command};
 use crate::link::configs::settings::value;
 use crate::link::configs::sync::Described;
-use crate::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, Selected, TopicProblem, TopicSync};
+use crate::link::context::Selected;
+use crate::link::topics::sync::{MIRROR_LINK, MIRROR_SOURCE_CLUSTER, TopicProblem, TopicSync};
 
 /// The claims on these topics of the source. Mirroring needs no group coordinator on the source, so a failure is
 /// `None`, and is left to the service's periodic read of the claims. The bundled broker has no claims.

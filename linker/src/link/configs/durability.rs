@@ -11,8 +11,8 @@ use towpath_plans::gates::{Durability, DurabilityObserved, TopicDurability};
 use towpath_wire::client::TopicMetadata;
 use towpath_wire::client::admin::{ConfigSource, NewTopic, TopicDefaults, describe_topic_configs};
 
-use super::sync::TopicSync;
 use crate::link::configs::settings::{Configs, MIN_IN_SYNC, TIERING, UNCLEAN_ELECTIONS, is_tiered, value};
+use crate::link::configs::sync::ConfigSync;
 
 /// The usual replication of a production cluster. It stands for an unknown default, and for the object store
 /// of a bundled source.
@@ -127,7 +127,7 @@ fn durability(replicas: usize, configs: &Configs) -> Durability {
     }
 }
 
-impl TopicSync {
+impl ConfigSync {
     /// Describes `topics` on both clusters. `None` if the target does not rely on replicas.
     ///
     /// # Errors
