@@ -27,8 +27,10 @@ const RESTING_CHECK_MAX: Duration = Duration::from_secs(5);
 pub enum PollKind {
     /// Sends requests. A quiet family waits for its turn.
     Cluster,
-    /// Reads only the service's memory. During a rest, news comes from the polls of the clusters, so the loop runs
-    /// at their interval.
+    /// Keeps its interval, also in a quiet family.
+    Steady,
+    /// Samples state that changes with every batch or with the time, so that a notification would cost more. During a
+    /// rest, news comes from the polls of the clusters, so the loop runs at their interval.
     Memory,
     /// As [`PollKind::Memory`], but never waits for a turn. For results that change without news of the family.
     Sample,
@@ -198,12 +200,12 @@ impl FamilySchedule {
 /// When a loop runs next. Loops wake on multiples of their interval, so that their requests can be batched.
 fn due(poll: PollKind, interval: Duration, activity: Activity, check: Duration, now: Duration) -> Duration {
     if let Activity::Quiet { turn, stretch } = activity
-        && poll != PollKind::Sample
+        && matches!(poll, PollKind::Cluster | PollKind::Memory)
         && interval < check * stretch
     {
         return next_turn(now, check, stretch, turn);
     }
-    let follows_polls = poll != PollKind::Cluster && activity != Activity::Active;
+    let follows_polls = matches!(poll, PollKind::Memory | PollKind::Sample) && activity != Activity::Active;
     let interval = if follows_polls { interval.max(check.min(RESTING_CHECK_MAX)) } else { interval };
     next_turn(now, interval.max(Duration::from_millis(1)), 1, 0)
 }
@@ -242,11 +244,11 @@ mod tests {
     fn a_rest_delays_only_the_loops_without_requests_and_a_turn_only_those_that_need_news() {
         let second = Duration::from_secs(1);
         let due_s = |activity| {
-            [PollKind::Cluster, PollKind::Memory, PollKind::Sample]
+            [PollKind::Cluster, PollKind::Steady, PollKind::Memory, PollKind::Sample]
                 .map(|poll| due(poll, second, activity, 5 * second, 61 * second).as_secs())
         };
-        assert_eq!(due_s(Activity::Active), [62, 62, 62]);
-        assert_eq!(due_s(Activity::Resting), [62, 65, 65]);
-        assert_eq!(due_s(Activity::Quiet { turn: 0, stretch: 4 }), [80, 80, 65]);
+        assert_eq!(due_s(Activity::Active), [62, 62, 62, 62]);
+        assert_eq!(due_s(Activity::Resting), [62, 62, 65, 65]);
+        assert_eq!(due_s(Activity::Quiet { turn: 0, stretch: 4 }), [80, 62, 80, 65]);
     }
 }

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::alarms::{Alarm, AlarmKind, Subject};
 use towpath_plans::transition::{ConnectorMove, ConnectorTarget};
 
@@ -55,13 +55,13 @@ impl Connectors {
 
     /// Ends interrupted moves and watches both sides, until `stop`.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let every = Duration::from_millis(self.link.mirror.limits.topic_check_ms);
+        let schedule = &self.link.schedule;
         let watching = async {
             while !self.link.plan.connectors.is_empty() {
                 for name in &self.link.plan.connectors {
                     self.watch(name).await;
                 }
-                self.link.env.sleep(every).await;
+                schedule.next(PollKind::Steady, schedule.topic_check()).await;
             }
         };
         stop.run_until_cancelled(watching).await;

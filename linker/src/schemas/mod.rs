@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Request;
 use towpath_env::Env;
+use towpath_linker_base::schedule::PollKind;
 use towpath_plans::Plan;
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::Body;
@@ -226,7 +227,7 @@ impl FamilySchemas {
     }
 
     fn pass_interval(&self) -> Duration {
-        Duration::from_millis(self.mirror.limits.topic_check_ms) * CHECKS_PER_PASS
+        self.mirror.schedule.topic_check() * CHECKS_PER_PASS
     }
 
     async fn check_periodically(&self) {
@@ -238,7 +239,7 @@ impl FamilySchemas {
                 let observed = self.observe(Side::Target, &Vec::from_iter(self.mirror.topics())).await;
                 update_check_alarm(&mut self.check_alarm.lock(), &self.plan, &observed);
             }
-            self.registries.env.sleep(self.pass_interval()).await;
+            self.mirror.schedule.next(PollKind::Steady, self.pass_interval()).await;
         }
     }
 
@@ -252,8 +253,12 @@ impl FamilySchemas {
             }
             let subjects = u32::try_from(self.copy(is_full_sync).await).unwrap_or(u32::MAX);
             self.check_late_imports().await;
-            env.sleep(POLL_INTERVAL.min(self.pass_interval()).max(POLL_INTERVAL_PER_SUBJECT * subjects))
-                .await;
+            // The registries get a pause even if the copy has taken longer than the interval.
+            let pause = env.sleep(POLL_INTERVAL_PER_SUBJECT * subjects);
+            tokio::join!(
+                pause,
+                self.mirror.schedule.next(PollKind::Steady, POLL_INTERVAL.min(self.pass_interval()))
+            );
         }
     }
 

@@ -68,11 +68,8 @@ pub(super) async fn run(running: Arc<Running>, stop: CancellationToken) {
 /// In a small estate, only a family without alarms is polled less often during a rest.
 async fn next_poll(link: &Link, history: &Mutex<AlarmHistory>) {
     let has_alarms = !history.lock().active.is_empty();
-    if has_alarms && !link.schedule.rests_in_large_estate() {
-        link.env.sleep_until_tick(POLL_INTERVAL).await;
-    } else {
-        link.schedule.next(PollKind::Sample, POLL_INTERVAL).await;
-    }
+    let keeps_interval = has_alarms && !link.schedule.rests_in_large_estate();
+    link.schedule.next(if keeps_interval { PollKind::Steady } else { PollKind::Sample }, POLL_INTERVAL).await;
 }
 
 #[derive(Default)]

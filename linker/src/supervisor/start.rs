@@ -154,7 +154,7 @@ impl Supervisor {
         tasks.spawn(rights.clone().run(stop.clone()));
         let admission_watch = Arc::new(AdmissionWatch::default());
         if let Some(access) = &access {
-            tasks.spawn(Urgency::Periodic.scope(access.clone().run(link.env.clone(), stop.clone())));
+            tasks.spawn(Urgency::Periodic.scope(access.clone().run(stop.clone())));
         } else {
             let watch =
                 admission_watch.clone().run(link.clone(), self.surveys.accounts.clone(), stop.clone());

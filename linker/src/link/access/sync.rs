@@ -13,13 +13,13 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::{AccessSeen, ExtraAcl};
-use towpath_env::Env;
 use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::cluster::acls::{Listing, add_acls, list_acls, refused, remove_acls};
 use towpath_linker_base::config::known_logins::KnownLogins;
 use towpath_linker_base::config::{Passwords, ServiceConfig};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::evidence::Ledger;
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_mirror::Mirror;
 use towpath_linker_mirror::workers::Workers;
@@ -503,15 +503,15 @@ impl Access {
     }
 
     /// Compares periodically until `stop`.
-    pub async fn run(self: Arc<Self>, env: Env, stop: CancellationToken) {
-        let every = Duration::from_millis(self.mirror.limits.topic_check_ms) * TOPIC_CHECKS_PER_POLL;
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let interval = self.mirror.schedule.topic_check() * TOPIC_CHECKS_PER_POLL;
         while !stop.is_cancelled() {
             // A held Streams instance fails if it is denied a new internal topic.
             let mut grown = self.mirror.grown();
             let Some(()) = stop.run_until_cancelled(self.sync()).await else { return };
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = env.sleep_until_tick(every) => {}
+                () = self.mirror.schedule.next(PollKind::Steady, interval) => {}
                 _ = grown.changed() => {}
             }
         }

@@ -9,6 +9,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::schedule::PollKind;
 use towpath_linker_base::text::named;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
@@ -101,7 +102,7 @@ impl OtherTopics {
     /// Polls until `stop`. An unreachable cluster has an alarm of its own, and leaves these alarms as they
     /// are.
     pub async fn run(self: Arc<Self>, link: Arc<Link>, stop: CancellationToken) {
-        let interval = Duration::from_millis(link.mirror.limits.topic_check_ms);
+        let interval = link.schedule.topic_check();
         // The source may have deleted the records that showed these topics to be new.
         let mut open = link.ledger.with_open_alarms(|open| open.all().to_vec());
         open.retain(|alarm| alarm.kind == AlarmKind::SimilarTopic);
@@ -109,11 +110,12 @@ impl OtherTopics {
         // Separate loops, so that a source that hangs does not delay the alarm about rejected writes.
         let rejected = async {
             loop {
-                if let Ok(response) = self.survey.uses(&link, interval).await {
+                // The families of one tick share a response, but that of the previous tick is too old.
+                if let Ok(response) = self.survey.uses(&link, interval / 2).await {
                     *self.rejections.lock() = rejections(&link, &response.uses);
                     *self.denied_lookups.lock() = denied_lookups(&link, &response.uses);
                 }
-                link.env.sleep(interval).await;
+                link.schedule.next(PollKind::Steady, interval).await;
             }
         };
         let requested = async {
@@ -124,7 +126,7 @@ impl OtherTopics {
                         tracing::debug!(family = link.family(), %error, "cannot check the requested topics")
                     }
                 }
-                link.env.sleep(interval * CHECKS_PER_LISTING).await;
+                link.schedule.next(PollKind::Steady, interval * CHECKS_PER_LISTING).await;
             }
         };
         tokio::select! {

@@ -219,10 +219,10 @@ impl TopicSync {
             let may_stretch =
                 polled.is_ok() && self.mirror.schedule.rests_in_large_estate() && self.is_settled();
             *self.unstretched_due.lock() = may_stretch.then(|| self.mirror.env.next_tick(interval));
+            let kind = if may_stretch { PollKind::Cluster } else { PollKind::Steady };
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = self.mirror.schedule.next(PollKind::Cluster, interval), if may_stretch => urgency = Urgency::Periodic,
-                () = self.mirror.env.sleep_until_tick(interval), if !may_stretch => urgency = Urgency::Periodic,
+                () = self.mirror.schedule.next(kind, interval) => urgency = Urgency::Periodic,
                 // When a broker fails, many partitions request a comparison at once.
                 () = self.mirror.metadata_refresh_requested() => {
                     urgency = Urgency::Urgent;

@@ -277,7 +277,7 @@ impl Rights {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.mirror.schedule.next(PollKind::Cluster, check * TOPIC_CHECKS_PER_POLL), if complete => {}
-                () = env.sleep_until_tick(check), if !complete => {}
+                () = self.mirror.schedule.next(PollKind::Steady, check), if !complete => {}
                 () = self.mirror.refused(), if complete => {}
             }
             // The source denies every request until the permission is granted, so the rate of checks needs a
