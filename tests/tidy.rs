@@ -139,25 +139,62 @@ const DEPENDENCIES: [(&str, &[&str]); 22] = [
     ),
 ];
 
-/// The modules of the linking service's crates, lowest first. A module imports only the modules before it.
-/// `*` stands for everything else in the crate.
-const LAYERS: [(&str, &str); 3] = [
+/// The modules in each folder, lowest first. A module imports only the modules before it.
+const LAYERS: [(&str, &str); 5] = [
+    (
+        "broker/src/",
+        "address progress safeguard background jobs request principal acl metadata handover storage config bounds \
+         security client authorizer metrics quota server topic_use partition cluster zones inspect maintenance forward \
+         group transaction state trash backup audit usage http api broker",
+    ),
     (
         "linker/base/src/",
-        "changes error text safeguard failpoint files own_delay metrics config operation cluster state outage evidence",
+        "changes error text safeguard failpoint files own_delay metrics config schedule operation cluster state outage \
+         evidence",
     ),
-    ("linker/mirror/src/", "budget maps * diff worker_session"),
+    (
+        "linker/mirror/src/",
+        "arrivals limits maps outgoing_batches workers partition translate read write idle strays diff worker_session",
+    ),
     (
         "linker/src/",
         "load rest sampling schemas link throttling producers moves starvation connectors discovery tasks family status \
          tables handles runner claims surveys evidence readiness source_watch plan_check supervisor migration service commands \
          http doctor worker",
     ),
+    (
+        "linker/src/link/",
+        "agreements rejections halt alarms context access configs retention offsets start topics restart mirror_maker \
+         other_topics halted_partitions",
+    ),
 ];
 
-/// Chains of the broker's modules, lowest first. A module does not import a later module of its chain.
-const BROKER_LAYERS: [&str; 3] =
-    ["metadata config cluster api", "group http api", "metadata config request zones api"];
+/// The imports that [`LAYERS`] would forbid: the start of a file's path, and the higher modules that it may import.
+const UPWARD_IMPORTS: [(&str, &str); 14] = [
+    // The partitions own their maintenance, and upload what they hold before they change owners.
+    ("broker/src/partition/open.rs", "maintenance"),
+    ("broker/src/partition/partitions.rs", "maintenance"),
+    ("broker/src/partition/takeover.rs", "maintenance"),
+    // A broker joins, drains and takes over as a whole.
+    ("broker/src/cluster/", "state maintenance"),
+    // One enum lists the requests that the components of two brokers exchange.
+    ("broker/src/cluster/requests.rs", "zones group transaction backup"),
+    ("broker/src/cluster/commits.rs", "zones"),
+    // A forwarded group has the requests of a local one, and asks the other brokers for their part.
+    ("broker/src/forward/group.rs", "group"),
+    ("broker/src/forward/mod.rs", "group"),
+    ("broker/src/group/forwarded/", "state"),
+    // The state includes what some handlers and a running backup keep between requests.
+    ("broker/src/state.rs", "api backup"),
+    // Like a backup, the command that restores a topic reaches the brokers only through the store.
+    ("broker/src/trash.rs", "backup"),
+    // A fetcher without news parks its partitions.
+    ("linker/mirror/src/read/fetcher/mod.rs", "idle"),
+    // Tails and direct writes are read by the same job of a worker.
+    ("linker/mirror/src/write/tail.rs", "strays"),
+    // The search for MirrorMaker 2 shares the listings of topics, whose alarms name its flows.
+    ("linker/src/link/mirror_maker.rs", "other_topics"),
+];
 
 /// A tracked text file: its path from the root of the repository, and its text.
 struct Tracked {
@@ -278,11 +315,26 @@ fn crates_depend_only_on_those_below_them() {
     nothing_in(violations);
 }
 
-/// The modules at the root of its crate that `code` names, in a file that is `depth` modules below that root.
-fn root_modules(code: &str, depth: usize) -> BTreeSet<&str> {
+#[test]
+fn no_two_top_level_folders_depend_on_each_other() {
+    const ORDER: [&str; 8] =
+        ["libs", "offset-map", "plans", "broker", "linker", "dashboards", "cli", "tests"];
+    let crates = crates();
+    let rank = |folder: &Path| ORDER.iter().position(|top| folder.starts_with(top)).unwrap();
+    let ranks: BTreeMap<&str, usize> =
+        crates.iter().map(|(folder, manifest)| (package_name(manifest), rank(folder))).collect();
+    let mut violations = Vec::new();
+    for (name, dependencies) in DEPENDENCIES {
+        let higher = dependencies.iter().filter(|dependency| ranks[**dependency] > ranks[name]);
+        violations.extend(higher.map(|dependency| format!("{name} may depend on {dependency}")));
+    }
+    nothing_in(violations);
+}
+
+/// The names that follow one of the `prefixes` in the paths of `code`.
+fn names_after<'a>(code: &'a str, prefixes: &[String]) -> BTreeSet<&'a str> {
     let mut modules = BTreeSet::new();
-    let relative = "super::".repeat(depth);
-    for path in code.split("crate::").skip(1).chain(code.split(&relative).skip(1)) {
+    for path in prefixes.iter().flat_map(|prefix| code.split(prefix.as_str()).skip(1)) {
         let (mut braces, mut starts) = (0, vec![0]);
         for (index, character) in path.char_indices() {
             braces += i32::from(character == '{') - i32::from(character == '}');
@@ -302,40 +354,39 @@ fn root_modules(code: &str, depth: usize) -> BTreeSet<&str> {
 }
 
 #[test]
-fn modules_of_the_linking_service_import_only_those_below_them() {
+fn modules_import_only_those_below_them() {
     let spellings = "use crate::a::x; use crate::{b::{x, y},\n c}; use super::x; super::super::d::x()";
-    assert_eq!(root_modules(spellings, 2), ["a", "b", "c", "d"].into());
+    let prefixes = ["crate::".to_owned(), "super::super::".to_owned()];
+    assert_eq!(names_after(spellings, &prefixes), ["a", "b", "c", "d"].into());
+    let exceptions = UPWARD_IMPORTS.map(|(start, modules)| modules.split(' ').map(move |name| (start, name)));
+    let exceptions = BTreeSet::from_iter(exceptions.into_iter().flatten());
+    let mut unused = exceptions.clone();
     let mut violations = Vec::new();
     for file in product_sources() {
-        let found = LAYERS.iter().find_map(|(folder, order)| Some((file.path.strip_prefix(folder)?, order)));
-        let Some((inside, order)) = found.filter(|(inside, _)| *inside != "lib.rs") else { continue };
-        let found = upward_imports(&file, inside, order);
-        violations.extend(found.unwrap_or_else(|| panic!("{}: its module is missing in LAYERS", file.path)));
+        for module in LAYERS.iter().flat_map(|(folder, order)| upward_imports(&file, folder, order)) {
+            match exceptions.iter().find(|(start, name)| file.path.starts_with(start) && *name == module) {
+                Some(exception) => unused.retain(|other| other != exception),
+                None => violations.push(format!("{}: imports {module}, which is a higher layer", file.path)),
+            }
+        }
     }
+    violations.extend(unused.iter().map(|(start, name)| format!("{start}: no longer imports {name}")));
     nothing_in(violations);
 }
 
-#[test]
-fn modules_of_the_broker_import_only_those_below_them() {
-    let mut violations = Vec::new();
-    for file in product_sources() {
-        let Some(inside) = file.path.strip_prefix("broker/src/") else { continue };
-        violations
-            .extend(BROKER_LAYERS.iter().filter_map(|order| upward_imports(&file, inside, order)).flatten());
-    }
-    nothing_in(violations);
-}
-
-/// `inside` is the file's path below `src/`. Returns `None` if `order` does not list the file's module.
-fn upward_imports(file: &Tracked, inside: &str, order: &str) -> Option<Vec<String>> {
+/// The modules of `folder` that `file` imports, and that `order` lists after the file's own.
+fn upward_imports<'a>(file: &Tracked, folder: &str, order: &'a str) -> Vec<&'a str> {
+    let inside = file.path.strip_prefix(folder).filter(|inside| !["lib.rs", "mod.rs"].contains(inside));
+    let Some(inside) = inside else { return Vec::new() };
     let path: Vec<&str> = inside.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
-    let position = |name: &str| order.split(' ').position(|module| module == name);
-    let rank = |name: &str| position(name).or_else(|| position("*"));
-    let own = rank(path[0])?;
+    let mut higher = order.split(' ').skip_while(|module| *module != path[0]);
+    assert!(higher.next().is_some(), "{}: its module is missing in LAYERS", file.path);
+    let (_, parents) = folder.split_once("src/").unwrap();
+    let prefixes = [format!("crate::{}", parents.replace('/', "::")), "super::".repeat(path.len())];
     let lines = file.product_lines().into_iter().map(|(_, line)| line.trim_start());
     let code = lines.filter(|line| !line.starts_with("//")).collect::<Vec<_>>().join("\n");
-    let higher = root_modules(&code, path.len()).into_iter().filter(|name| rank(name) > Some(own));
-    Some(higher.map(|name| format!("{}: imports {name}, which is a higher layer", file.path)).collect())
+    let imported = names_after(&code, &prefixes);
+    higher.filter(|module| imported.contains(module)).collect()
 }
 
 #[test]

@@ -23,7 +23,7 @@ use crate::partition::Marker;
 use crate::transaction::{Forward, Markers, Verify};
 use crate::zones::message::Blob;
 
-/// `api::peer` has the handlers, and shows the type of each response.
+/// `api::private::peer` has the handlers, and shows the type of each response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PeerRequest {
@@ -53,7 +53,7 @@ pub enum PeerRequest {
     ForwardedGroup(Notice),
     /// A request of a front; see `zones::message`.
     Zones(Blob),
-    /// The two steps of `api::produce::relayed`.
+    /// The two steps of `api::records::produce::relayed`.
     RelayAppend(Blob),
     RelayCollect(uuid::Uuid),
     BackupCut {

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The owner still decides everything. A front never infers anything about a log from its own metadata, and
-//! recovery never needs a staging object. `api/fronts`, `api/fetch/collect/front`, `api/produce/staged` and
+//! recovery never needs a staging object. `api/private/fronts`, `api/records/fetch/collect/front`, `api/records/produce/staged` and
 //! `api/relay` handle Kafka's requests.
 
 mod inbox;

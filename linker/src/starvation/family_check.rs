@@ -19,7 +19,7 @@ use super::groups::{StoppedPartition, WatchedGroup};
 use super::logs::{ClusterLogs, Ends, Log, LogQuery};
 use super::missing::compare;
 
-/// A broker that is starting reports existing topics as unknown (see `link/follow_gone`), so the backlog of an
+/// A broker that is starting reports existing topics as unknown (see `link/topics/gone`), so the backlog of an
 /// absent partition is kept for this long.
 const ABSENT_MAX: Duration = Duration::from_secs(30);
 /// After a start, a working mirror has this time to copy the records that were already waiting.

@@ -1,5 +1,5 @@
 //! The part of a forwarded producer's ID on the source that names the forwarding cluster.
-//! `broker/src/forward/alias.rs` has the rest.
+//! `broker/src/partition/producer_alias.rs` has the rest.
 
 const FIRST_ID: i64 = 1 << 62;
 const CLUSTER_AT: u32 = 42;
