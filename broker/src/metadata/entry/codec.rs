@@ -32,8 +32,8 @@ pub(in crate::metadata) fn encode_group(entries: &[Entry]) -> Bytes {
     let mut out = BytesMut::new();
     put_u64(&mut out, entries.len() as u64);
     for entry in entries {
-        out.put_slice(&[kind(entry), VERSION, 0]);
-        put_bytes(&mut out, &body(entry));
+        out.put_slice(&[entry.kind_number(), VERSION, 0]);
+        put_bytes(&mut out, &entry.write_body());
     }
     out.freeze()
 }
@@ -75,144 +75,20 @@ fn decode_entry(reader: &mut Reader) -> Result<Entry, Unreadable> {
     if version != VERSION || flags != 0 {
         return Err(Unreadable("the version of an entry is unknown"));
     }
-    Ok(match kind {
-        1 => Entry::ClusterCreated(from_json(&body)?),
-        2 => Entry::TopicCreated(from_json(&body)?),
-        3 => Entry::TopicDeleted(from_json(&body)?),
-        4 => Entry::PartitionsAdded(from_json(&body)?),
-        5 => Entry::ConfigsAltered(from_json(&body)?),
-        6 => Entry::SegmentCommitted(read_committed(body)?),
-        7 => Entry::SegmentsMerged(read_merged(body)?),
-        8 => Entry::LogStartAdvanced(from_json(&body)?),
-        9 => Entry::LeaderEpochRaised(from_json(&body)?),
-        10 => Entry::BrokerRegistered(from_json(&body)?),
-        11 => Entry::ProducerIdsTaken(from_json(&body)?),
-        12 => Entry::WalBound(from_json(&body)?),
-        13 => Entry::ObjectTombstoned(from_json(&body)?),
-        14 => Entry::ObjectDeleted(from_json(&body)?),
-        15 => Entry::WalSealed(from_json(&body)?),
-        16 => Entry::CompactionAdvanced(from_json(&body)?),
-        17 => Entry::WalStoresSet(from_json(&body)?),
-        20 => Entry::ScramCredentialSet(from_json(&body)?),
-        21 => Entry::ScramCredentialRemoved(from_json(&body)?),
-        40 => Entry::QuotasAltered(from_json(&body)?),
-        30 => Entry::AclsCreated(from_json(&body)?),
-        31 => Entry::AclsDeleted(from_json(&body)?),
-        50 => Entry::BrokerJoined(from_json(&body)?),
-        51 => Entry::BrokerStateChanged(from_json(&body)?),
-        52 => Entry::PartitionsTransferred(from_json(&body)?),
-        53 => Entry::HandoffsAbsorbed(from_json(&body)?),
-        54 => Entry::OwnerChecked(from_json(&body)?),
-        55 => Entry::PartitionPinned(from_json(&body)?),
-        60 => Entry::ProducersHeld(from_json(&body)?),
-        70 => Entry::FormatRaised(read_format(&body)?),
-        71 => Entry::IndexSealed(from_json(&body)?),
-        72 => Entry::IndexUnsealed(read_unsealed(body)?),
-        73 => Entry::ObjectsInspected(from_json(&body)?),
-        74 => Entry::PrefixesErased(from_json(&body)?),
-        75 => Entry::BackupChanged(from_json(&body)?),
-        76 => Entry::DamageChanged(from_json(&body)?),
-        77 => Entry::TrashChanged(from_json(&body)?),
-        _ => return Err(Unreadable("the kind of an entry is unknown")),
-    })
+    Entry::read_body(kind, body)
 }
 
-/// The number of a kind in the log. Never reused.
-fn kind(entry: &Entry) -> u8 {
-    match entry {
-        Entry::ClusterCreated(_) => 1,
-        Entry::TopicCreated(_) => 2,
-        Entry::TopicDeleted(_) => 3,
-        Entry::PartitionsAdded(_) => 4,
-        Entry::ConfigsAltered(_) => 5,
-        Entry::SegmentCommitted(_) => 6,
-        Entry::SegmentsMerged(_) => 7,
-        Entry::LogStartAdvanced(_) => 8,
-        Entry::LeaderEpochRaised(_) => 9,
-        Entry::BrokerRegistered(_) => 10,
-        Entry::ProducerIdsTaken(_) => 11,
-        Entry::WalBound(_) => 12,
-        Entry::ObjectTombstoned(_) => 13,
-        Entry::ObjectDeleted(_) => 14,
-        Entry::WalSealed(_) => 15,
-        Entry::CompactionAdvanced(_) => 16,
-        Entry::WalStoresSet(_) => 17,
-        Entry::ScramCredentialSet(_) => 20,
-        Entry::ScramCredentialRemoved(_) => 21,
-        Entry::QuotasAltered(_) => 40,
-        Entry::AclsCreated(_) => 30,
-        Entry::AclsDeleted(_) => 31,
-        Entry::BrokerJoined(_) => 50,
-        Entry::BrokerStateChanged(_) => 51,
-        Entry::PartitionsTransferred(_) => 52,
-        Entry::HandoffsAbsorbed(_) => 53,
-        Entry::OwnerChecked(_) => 54,
-        Entry::PartitionPinned(_) => 55,
-        Entry::ProducersHeld(_) => 60,
-        Entry::FormatRaised(_) => 70,
-        Entry::IndexSealed(_) => 71,
-        Entry::IndexUnsealed(_) => 72,
-        Entry::ObjectsInspected(_) => 73,
-        Entry::PrefixesErased(_) => 74,
-        Entry::BackupChanged(_) => 75,
-        Entry::DamageChanged(_) => 76,
-        Entry::TrashChanged(_) => 77,
-    }
-}
-
-fn body(entry: &Entry) -> Vec<u8> {
-    match entry {
-        Entry::ClusterCreated(entry) => to_json(entry),
-        Entry::TopicCreated(entry) => to_json(entry),
-        Entry::TopicDeleted(entry) => to_json(entry),
-        Entry::PartitionsAdded(entry) => to_json(entry),
-        Entry::ConfigsAltered(entry) => to_json(entry),
-        Entry::SegmentCommitted(entry) => write_committed(entry),
-        Entry::SegmentsMerged(entry) => write_merged(entry),
-        Entry::LogStartAdvanced(entry) => to_json(entry),
-        Entry::LeaderEpochRaised(entry) => to_json(entry),
-        Entry::BrokerRegistered(entry) => to_json(entry),
-        Entry::ProducerIdsTaken(entry) => to_json(entry),
-        Entry::WalBound(entry) => to_json(entry),
-        Entry::ObjectTombstoned(entry) => to_json(entry),
-        Entry::ObjectDeleted(entry) => to_json(entry),
-        Entry::WalSealed(entry) => to_json(entry),
-        Entry::WalStoresSet(entry) => to_json(entry),
-        Entry::CompactionAdvanced(entry) => to_json(entry),
-        Entry::ScramCredentialSet(entry) => to_json(entry),
-        Entry::ScramCredentialRemoved(entry) => to_json(entry),
-        Entry::QuotasAltered(entry) => to_json(entry),
-        Entry::AclsCreated(entry) => to_json(entry),
-        Entry::AclsDeleted(entry) => to_json(entry),
-        Entry::BrokerJoined(entry) => to_json(entry),
-        Entry::BrokerStateChanged(entry) => to_json(entry),
-        Entry::PartitionsTransferred(entry) => to_json(entry),
-        Entry::HandoffsAbsorbed(entry) => to_json(entry),
-        Entry::OwnerChecked(entry) => to_json(entry),
-        Entry::PartitionPinned(entry) => to_json(entry),
-        Entry::ProducersHeld(entry) => to_json(entry),
-        Entry::FormatRaised(entry) => to_json(entry),
-        Entry::IndexSealed(entry) => to_json(entry),
-        Entry::IndexUnsealed(entry) => write_unsealed(entry),
-        Entry::ObjectsInspected(entry) => to_json(entry),
-        Entry::PrefixesErased(entry) => to_json(entry),
-        Entry::BackupChanged(entry) => to_json(entry),
-        Entry::DamageChanged(entry) => to_json(entry),
-        Entry::TrashChanged(entry) => to_json(entry),
-    }
-}
-
-fn to_json(entry: &impl Serialize) -> Vec<u8> {
+pub(super) fn to_json(entry: &impl Serialize) -> Vec<u8> {
     // Structs of strings, numbers and maps with string keys always have a JSON form.
     #[allow(clippy::expect_used)]
     serde_json::to_vec(entry).expect("an entry has a JSON form")
 }
 
-fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Unreadable> {
-    serde_json::from_slice(body).map_err(|_| Unreadable("the body of an entry cannot be parsed"))
+pub(super) fn from_json<T: DeserializeOwned>(body: Bytes) -> Result<T, Unreadable> {
+    serde_json::from_slice(&body).map_err(|_| Unreadable("the body of an entry cannot be parsed"))
 }
 
-fn write_committed(entry: &SegmentCommitted) -> Vec<u8> {
+pub(super) fn write_committed(entry: &SegmentCommitted) -> Vec<u8> {
     let mut out = BytesMut::with_capacity(64 + entry.ranges.len() * 24);
     put_uuid(&mut out, entry.object.0);
     put_u64(&mut out, entry.born);
@@ -271,7 +147,7 @@ fn read_trim(reader: &mut Reader, has: u8) -> Result<WalTrim, Unreadable> {
     Ok(WalTrim { node_id, epoch, trimmed_to, position, snapshot })
 }
 
-fn read_committed(body: Bytes) -> Result<SegmentCommitted, Unreadable> {
+pub(super) fn read_committed(body: Bytes) -> Result<SegmentCommitted, Unreadable> {
     let mut reader = Reader::new(body);
     let (object, born, size_bytes) = (ObjectId(reader.uuid()?), reader.u64()?, reader.u64()?);
     let wal = match reader.u8()? {
@@ -282,7 +158,7 @@ fn read_committed(body: Bytes) -> Result<SegmentCommitted, Unreadable> {
     Ok(SegmentCommitted { object, born, size_bytes, ranges: read_ranges(&mut reader)?, wal })
 }
 
-fn write_merged(entry: &SegmentsMerged) -> Vec<u8> {
+pub(super) fn write_merged(entry: &SegmentsMerged) -> Vec<u8> {
     let mut out = BytesMut::with_capacity(64 + entry.ranges.len() * 24 + entry.replaced.len() * 16);
     put_uuid(&mut out, entry.object.0);
     put_u64(&mut out, entry.born);
@@ -296,7 +172,7 @@ fn write_merged(entry: &SegmentsMerged) -> Vec<u8> {
     out.into()
 }
 
-fn read_merged(body: Bytes) -> Result<SegmentsMerged, Unreadable> {
+pub(super) fn read_merged(body: Bytes) -> Result<SegmentsMerged, Unreadable> {
     let mut reader = Reader::new(body);
     let (object, born) = (ObjectId(reader.uuid()?), reader.u64()?);
     let (generation, size_bytes) = (reader.u8()?, reader.u64()?);
@@ -306,21 +182,21 @@ fn read_merged(body: Bytes) -> Result<SegmentsMerged, Unreadable> {
     Ok(SegmentsMerged { object, born, generation, size_bytes, ranges, replaced })
 }
 
-fn write_unsealed(entry: &IndexUnsealed) -> Vec<u8> {
+pub(super) fn write_unsealed(entry: &IndexUnsealed) -> Vec<u8> {
     let mut out = BytesMut::new();
     write_pages(&mut out, entry.remaining.iter().chain([&entry.page]));
     write_sealed(&mut out, &entry.ranges);
     out.into()
 }
 
-fn read_unsealed(body: Bytes) -> Result<IndexUnsealed, Unreadable> {
+pub(super) fn read_unsealed(body: Bytes) -> Result<IndexUnsealed, Unreadable> {
     let mut reader = Reader::new(body);
     let mut remaining = read_pages(&mut reader)?;
     let page = remaining.pop().ok_or(Unreadable("it names no index page"))?;
     Ok(IndexUnsealed { page, ranges: read_sealed(&mut reader)?, remaining })
 }
 
-fn read_format(body: &[u8]) -> Result<FormatRaised, Unreadable> {
+pub(super) fn read_format(body: Bytes) -> Result<FormatRaised, Unreadable> {
     let entry: FormatRaised = from_json(body)?;
     if entry.format > Format::LATEST {
         return Err(Unreadable("it raises the store to an unknown format"));

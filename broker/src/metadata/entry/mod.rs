@@ -44,44 +44,18 @@ mod wal_bound;
 mod wal_sealed;
 mod wal_stores_set;
 
-pub use acls_created::AclsCreated;
-pub use acls_deleted::AclsDeleted;
-pub use backup_changed::{BackupChanged, BackupStep, Backups, KeptBackups, Origin, RunningBackup};
-pub use broker_joined::BrokerJoined;
-pub use broker_registered::BrokerRegistered;
-pub use broker_state_changed::{BrokerStateChanged, StateChange};
-pub use cluster_created::ClusterCreated;
-pub use compaction_advanced::CompactionAdvanced;
-pub use configs_altered::{ConfigResource, ConfigsAltered};
-pub use damage_changed::{Damage, DamageChanged, Gap};
-pub use format_raised::FormatRaised;
-pub use handoffs_absorbed::HandoffsAbsorbed;
-pub use index_sealed::IndexSealed;
-pub use index_unsealed::IndexUnsealed;
-pub use leader_epoch_raised::LeaderEpochRaised;
-pub use log_start_advanced::LogStartAdvanced;
-pub use object_deleted::ObjectDeleted;
-pub use object_tombstoned::ObjectTombstoned;
-pub use objects_inspected::ObjectsInspected;
-pub use owner_checked::OwnerChecked;
-pub use partition_pinned::PartitionPinned;
-pub use partitions_added::PartitionsAdded;
-pub use partitions_transferred::{Handoff, PartitionsTransferred};
-pub use prefixes_erased::PrefixesErased;
-pub use producer_ids_taken::ProducerIdsTaken;
-pub use producers_held::ProducersHeld;
-pub use quotas_altered::{ClientQuotas, EntityName, PerSecond, Quota, QuotaEntity, QuotasAltered};
-pub use scram_credential_removed::ScramCredentialRemoved;
-pub use scram_credential_set::{ScramCredential, ScramCredentialSet};
-pub use segment_committed::{SegmentCommitted, WalTrim};
-pub use segments_merged::SegmentsMerged;
-pub use topic_created::TopicCreated;
-pub use topic_deleted::TopicDeleted;
-pub use trash_changed::{Trash, TrashChanged};
-pub use wal_bound::WalBound;
-pub use wal_sealed::WalSealed;
-pub use wal_stores_set::{WalStores, WalStoresSet};
+pub use backup_changed::{BackupStep, Backups, KeptBackups, Origin, RunningBackup};
+pub use broker_state_changed::StateChange;
+pub use configs_altered::ConfigResource;
+pub use damage_changed::{Damage, Gap};
+pub use partitions_transferred::Handoff;
+pub use quotas_altered::{ClientQuotas, EntityName, PerSecond, Quota, QuotaEntity};
+pub use scram_credential_set::ScramCredential;
+pub use segment_committed::WalTrim;
+pub use trash_changed::Trash;
+pub use wal_stores_set::WalStores;
 
+use bytes::Bytes;
 use thiserror::Error;
 use towpath_env::Problem;
 pub use towpath_wire::private::PARTITIONS_MAX;
@@ -91,47 +65,98 @@ use super::ObjectId;
 use super::config::InvalidConfig;
 use super::image::Image;
 use super::topic_name::InvalidTopicName;
+use super::varint::Unreadable;
 
-/// One change of the metadata.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Entry {
-    ClusterCreated(ClusterCreated),
-    TopicCreated(TopicCreated),
-    TopicDeleted(TopicDeleted),
-    PartitionsAdded(PartitionsAdded),
-    ConfigsAltered(ConfigsAltered),
-    SegmentCommitted(SegmentCommitted),
-    SegmentsMerged(SegmentsMerged),
-    LogStartAdvanced(LogStartAdvanced),
-    LeaderEpochRaised(LeaderEpochRaised),
-    BrokerRegistered(BrokerRegistered),
-    ProducerIdsTaken(ProducerIdsTaken),
-    WalBound(WalBound),
-    ObjectTombstoned(ObjectTombstoned),
-    ObjectDeleted(ObjectDeleted),
-    WalSealed(WalSealed),
-    WalStoresSet(WalStoresSet),
-    CompactionAdvanced(CompactionAdvanced),
-    ScramCredentialSet(ScramCredentialSet),
-    ScramCredentialRemoved(ScramCredentialRemoved),
-    QuotasAltered(QuotasAltered),
-    AclsCreated(AclsCreated),
-    AclsDeleted(AclsDeleted),
-    BrokerJoined(BrokerJoined),
-    BrokerStateChanged(BrokerStateChanged),
-    PartitionsTransferred(PartitionsTransferred),
-    HandoffsAbsorbed(HandoffsAbsorbed),
-    OwnerChecked(OwnerChecked),
-    PartitionPinned(PartitionPinned),
-    ProducersHeld(ProducersHeld),
-    FormatRaised(FormatRaised),
-    IndexSealed(IndexSealed),
-    IndexUnsealed(IndexUnsealed),
-    ObjectsInspected(ObjectsInspected),
-    PrefixesErased(PrefixesErased),
-    BackupChanged(BackupChanged),
-    DamageChanged(DamageChanged),
-    TrashChanged(TrashChanged),
+/// Declares each kind of entry from one row: its number in the log, its type, and the functions of [`codec`]
+/// that write and read its body. The type has a method `apply`.
+///
+/// The `mod` declarations stay outside, because rustfmt does not find files that a macro declares.
+macro_rules! entries {
+    ($($number:literal => $module:ident::$kind:ident, $write:ident, $read:ident;)*) => {
+        $(pub use $module::$kind;)*
+
+        /// One change of the metadata.
+        #[derive(Clone, Debug, PartialEq)]
+        pub enum Entry {
+            $($kind($kind),)*
+        }
+
+        impl Entry {
+            pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
+                match self {
+                    $(Entry::$kind(entry) => entry.apply(image),)*
+                }
+            }
+
+            fn kind_number(&self) -> u8 {
+                match self {
+                    $(Entry::$kind(_) => $number,)*
+                }
+            }
+
+            fn write_body(&self) -> Vec<u8> {
+                match self {
+                    $(Entry::$kind(entry) => codec::$write(entry),)*
+                }
+            }
+
+            // Two rows with the same number must not compile.
+            #[deny(unreachable_patterns)]
+            fn read_body(kind_number: u8, body: Bytes) -> Result<Entry, Unreadable> {
+                match kind_number {
+                    $($number => codec::$read(body).map(Entry::$kind),)*
+                    _ => Err(Unreadable("the kind of an entry is unknown")),
+                }
+            }
+        }
+
+        $(impl From<$kind> for Entry {
+            fn from(entry: $kind) -> Entry {
+                Entry::$kind(entry)
+            }
+        })*
+    };
+}
+
+// The log stores these numbers, so a number is never changed or reused.
+entries! {
+    1 => cluster_created::ClusterCreated, to_json, from_json;
+    2 => topic_created::TopicCreated, to_json, from_json;
+    3 => topic_deleted::TopicDeleted, to_json, from_json;
+    4 => partitions_added::PartitionsAdded, to_json, from_json;
+    5 => configs_altered::ConfigsAltered, to_json, from_json;
+    6 => segment_committed::SegmentCommitted, write_committed, read_committed;
+    7 => segments_merged::SegmentsMerged, write_merged, read_merged;
+    8 => log_start_advanced::LogStartAdvanced, to_json, from_json;
+    9 => leader_epoch_raised::LeaderEpochRaised, to_json, from_json;
+    10 => broker_registered::BrokerRegistered, to_json, from_json;
+    11 => producer_ids_taken::ProducerIdsTaken, to_json, from_json;
+    12 => wal_bound::WalBound, to_json, from_json;
+    13 => object_tombstoned::ObjectTombstoned, to_json, from_json;
+    14 => object_deleted::ObjectDeleted, to_json, from_json;
+    15 => wal_sealed::WalSealed, to_json, from_json;
+    16 => compaction_advanced::CompactionAdvanced, to_json, from_json;
+    17 => wal_stores_set::WalStoresSet, to_json, from_json;
+    20 => scram_credential_set::ScramCredentialSet, to_json, from_json;
+    21 => scram_credential_removed::ScramCredentialRemoved, to_json, from_json;
+    30 => acls_created::AclsCreated, to_json, from_json;
+    31 => acls_deleted::AclsDeleted, to_json, from_json;
+    40 => quotas_altered::QuotasAltered, to_json, from_json;
+    50 => broker_joined::BrokerJoined, to_json, from_json;
+    51 => broker_state_changed::BrokerStateChanged, to_json, from_json;
+    52 => partitions_transferred::PartitionsTransferred, to_json, from_json;
+    53 => handoffs_absorbed::HandoffsAbsorbed, to_json, from_json;
+    54 => owner_checked::OwnerChecked, to_json, from_json;
+    55 => partition_pinned::PartitionPinned, to_json, from_json;
+    60 => producers_held::ProducersHeld, to_json, from_json;
+    70 => format_raised::FormatRaised, to_json, read_format;
+    71 => index_sealed::IndexSealed, to_json, from_json;
+    72 => index_unsealed::IndexUnsealed, write_unsealed, read_unsealed;
+    73 => objects_inspected::ObjectsInspected, to_json, from_json;
+    74 => prefixes_erased::PrefixesErased, to_json, from_json;
+    75 => backup_changed::BackupChanged, to_json, from_json;
+    76 => damage_changed::DamageChanged, to_json, from_json;
+    77 => trash_changed::TrashChanged, to_json, from_json;
 }
 
 impl Entry {
@@ -143,174 +168,6 @@ impl Entry {
             Entry::ConfigsAltered(entry) => entry.validate(),
             _ => Ok(()),
         }
-    }
-
-    pub(super) fn apply(&self, image: &mut Image) -> Result<(), Rejection> {
-        match self {
-            Entry::ClusterCreated(entry) => entry.apply(image),
-            Entry::TopicCreated(entry) => entry.apply(image),
-            Entry::TopicDeleted(entry) => entry.apply(image),
-            Entry::PartitionsAdded(entry) => entry.apply(image),
-            Entry::ConfigsAltered(entry) => entry.apply(image),
-            Entry::SegmentCommitted(entry) => entry.apply(image),
-            Entry::SegmentsMerged(entry) => entry.apply(image),
-            Entry::LogStartAdvanced(entry) => entry.apply(image),
-            Entry::LeaderEpochRaised(entry) => entry.apply(image),
-            Entry::BrokerRegistered(entry) => entry.apply(image),
-            Entry::ProducerIdsTaken(entry) => entry.apply(image),
-            Entry::WalBound(entry) => entry.apply(image),
-            Entry::ObjectTombstoned(entry) => entry.apply(image),
-            Entry::ObjectDeleted(entry) => entry.apply(image),
-            Entry::WalSealed(entry) => entry.apply(image),
-            Entry::WalStoresSet(entry) => entry.apply(image),
-            Entry::CompactionAdvanced(entry) => entry.apply(image),
-            Entry::ScramCredentialSet(entry) => entry.apply(image),
-            Entry::ScramCredentialRemoved(entry) => entry.apply(image),
-            Entry::QuotasAltered(entry) => entry.apply(image),
-            Entry::AclsCreated(entry) => entry.apply(image),
-            Entry::AclsDeleted(entry) => entry.apply(image),
-            Entry::BrokerJoined(entry) => entry.apply(image),
-            Entry::BrokerStateChanged(entry) => entry.apply(image),
-            Entry::PartitionsTransferred(entry) => entry.apply(image),
-            Entry::HandoffsAbsorbed(entry) => entry.apply(image),
-            Entry::OwnerChecked(entry) => entry.apply(image),
-            Entry::ProducersHeld(entry) => entry.apply(image),
-            Entry::PartitionPinned(entry) => entry.apply(image),
-            Entry::FormatRaised(entry) => entry.apply(image),
-            Entry::IndexSealed(entry) => entry.apply(image),
-            Entry::IndexUnsealed(entry) => entry.apply(image),
-            Entry::ObjectsInspected(entry) => entry.apply(image),
-            Entry::PrefixesErased(entry) => entry.apply(image),
-            Entry::BackupChanged(entry) => entry.apply(image),
-            Entry::DamageChanged(entry) => entry.apply(image),
-            Entry::TrashChanged(entry) => entry.apply(image),
-        }
-    }
-}
-
-impl From<ClusterCreated> for Entry {
-    fn from(entry: ClusterCreated) -> Entry {
-        Entry::ClusterCreated(entry)
-    }
-}
-
-impl From<TopicCreated> for Entry {
-    fn from(entry: TopicCreated) -> Entry {
-        Entry::TopicCreated(entry)
-    }
-}
-
-impl From<TopicDeleted> for Entry {
-    fn from(entry: TopicDeleted) -> Entry {
-        Entry::TopicDeleted(entry)
-    }
-}
-
-impl From<PartitionsAdded> for Entry {
-    fn from(entry: PartitionsAdded) -> Entry {
-        Entry::PartitionsAdded(entry)
-    }
-}
-
-impl From<ConfigsAltered> for Entry {
-    fn from(entry: ConfigsAltered) -> Entry {
-        Entry::ConfigsAltered(entry)
-    }
-}
-
-impl From<SegmentCommitted> for Entry {
-    fn from(entry: SegmentCommitted) -> Entry {
-        Entry::SegmentCommitted(entry)
-    }
-}
-
-impl From<SegmentsMerged> for Entry {
-    fn from(entry: SegmentsMerged) -> Entry {
-        Entry::SegmentsMerged(entry)
-    }
-}
-
-impl From<LogStartAdvanced> for Entry {
-    fn from(entry: LogStartAdvanced) -> Entry {
-        Entry::LogStartAdvanced(entry)
-    }
-}
-
-impl From<LeaderEpochRaised> for Entry {
-    fn from(entry: LeaderEpochRaised) -> Entry {
-        Entry::LeaderEpochRaised(entry)
-    }
-}
-
-impl From<BrokerRegistered> for Entry {
-    fn from(entry: BrokerRegistered) -> Entry {
-        Entry::BrokerRegistered(entry)
-    }
-}
-
-impl From<ProducerIdsTaken> for Entry {
-    fn from(entry: ProducerIdsTaken) -> Entry {
-        Entry::ProducerIdsTaken(entry)
-    }
-}
-
-impl From<WalBound> for Entry {
-    fn from(entry: WalBound) -> Entry {
-        Entry::WalBound(entry)
-    }
-}
-
-impl From<ObjectTombstoned> for Entry {
-    fn from(entry: ObjectTombstoned) -> Entry {
-        Entry::ObjectTombstoned(entry)
-    }
-}
-
-impl From<ObjectDeleted> for Entry {
-    fn from(entry: ObjectDeleted) -> Entry {
-        Entry::ObjectDeleted(entry)
-    }
-}
-
-impl From<WalSealed> for Entry {
-    fn from(entry: WalSealed) -> Entry {
-        Entry::WalSealed(entry)
-    }
-}
-
-impl From<CompactionAdvanced> for Entry {
-    fn from(entry: CompactionAdvanced) -> Entry {
-        Entry::CompactionAdvanced(entry)
-    }
-}
-
-impl From<ScramCredentialSet> for Entry {
-    fn from(entry: ScramCredentialSet) -> Entry {
-        Entry::ScramCredentialSet(entry)
-    }
-}
-
-impl From<ScramCredentialRemoved> for Entry {
-    fn from(entry: ScramCredentialRemoved) -> Entry {
-        Entry::ScramCredentialRemoved(entry)
-    }
-}
-
-impl From<QuotasAltered> for Entry {
-    fn from(entry: QuotasAltered) -> Entry {
-        Entry::QuotasAltered(entry)
-    }
-}
-
-impl From<AclsCreated> for Entry {
-    fn from(entry: AclsCreated) -> Entry {
-        Entry::AclsCreated(entry)
-    }
-}
-
-impl From<AclsDeleted> for Entry {
-    fn from(entry: AclsDeleted) -> Entry {
-        Entry::AclsDeleted(entry)
     }
 }
 
