@@ -15,6 +15,8 @@ const FORWARDED: u8 = 5;
 
 /// One WAL record's meaning. The batch itself, and a halt's reason, are the record's body.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::EnumDiscriminants))]
+#[cfg_attr(test, strum_discriminants(name(WalEntryKind), derive(strum::VariantArray)))]
 pub(crate) enum WalEntry {
     /// The body is a batch at its final offset.
     Batch,
@@ -94,17 +96,30 @@ impl Halt {
 
 #[cfg(test)]
 mod tests {
+    use strum::VariantArray;
+
     use super::*;
+
+    fn sample(kind: WalEntryKind) -> WalEntry {
+        match kind {
+            WalEntryKind::Batch => WalEntry::Batch,
+            WalEntryKind::Advance => WalEntry::Advance { log_start: 3, log_end: i64::MAX },
+            WalEntryKind::Halt => WalEntry::Halt { since_ms: 1, offset: 2 },
+            WalEntryKind::HaltLifted => WalEntry::HaltLifted { since_ms: 3, offset: 4 },
+            WalEntryKind::Forwarded => WalEntry::Forwarded {
+                producer: ProducerEpoch { id: 5, epoch: 6 },
+                written: Written { first_sequence: 7, last_sequence: 8, base_offset: 9, last_offset: 10 },
+                at_ms: 11,
+            },
+        }
+    }
 
     #[test]
     fn every_entry_reads_back_as_it_was_written() {
         let id = Uuid::from_u128(0x1234_5678_9abc_def0_1122_3344_5566_7788);
-        for entry in [
-            WalEntry::Batch,
-            WalEntry::Advance { log_start: 3, log_end: i64::MAX },
-            WalEntry::Halt { since_ms: 1, offset: 2 },
-            WalEntry::HaltLifted { since_ms: 3, offset: 4 },
-        ] {
+        for &kind in WalEntryKind::VARIANTS {
+            let entry = sample(kind);
+            assert_eq!(WalEntryKind::from(&entry), kind);
             let head = entry.encode(id, 7);
             assert_eq!(WalEntry::decode(&head), Some(((id, 7), entry)));
             assert_eq!(WalEntry::decode(&head[..head.len() - 1]), None);

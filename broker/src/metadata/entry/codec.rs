@@ -210,16 +210,21 @@ fn text(bytes: Bytes) -> Result<String, Unreadable> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
     use proptest::prelude::*;
+    use strum::VariantArray;
     use towpath_wire::scram::Hash;
     use uuid::Uuid;
 
     use super::*;
+    use crate::metadata::entry::trash_changed::TrashStep;
     use crate::metadata::entry::*;
     use crate::metadata::image::tests::read_orders;
     use crate::metadata::segments::SegmentRange;
+    use crate::metadata::{
+        Incarnation, IndexObject, IndexPage, ProducerHold, SealedObject, SealedRange, Totals,
+    };
 
     fn configs(name: &str) -> BTreeMap<String, String> {
         BTreeMap::from([(name.to_owned(), "ä \" value".to_owned())])
@@ -228,6 +233,22 @@ mod tests {
     fn credential() -> ScramCredential {
         let key = Bytes::from_static(&[0, 255, 7]);
         ScramCredential { salt: key.clone(), stored_key: key.clone(), server_key: key, iterations: 4096 }
+    }
+
+    fn sealed_range(topic_id: Uuid, object: ObjectId) -> SealedRange {
+        let range = SegmentRange {
+            topic_id,
+            partition: 1,
+            object,
+            base_offset: 2,
+            last_offset: 3,
+            max_timestamp_ms: 4,
+            position: 5,
+            length: 6,
+            checksum: 7,
+        };
+        let totals = Totals { ranges: 1, bytes: 6 };
+        SealedRange { range, object: SealedObject { size_bytes: 11, totals, generation: 2, layer: 8 } }
     }
 
     fn one_of_each() -> Vec<Entry> {
@@ -244,6 +265,17 @@ mod tests {
         let content = SnapshotAt::Inline(Bytes::from_static(&[0, 255, 7]));
         let inline = wal.clone().map(|trim| WalTrim { snapshot: Some(content), position: None, ..trim });
         let resource = ConfigResource::Group("g".to_owned());
+        let registered =
+            BrokerRegistered { node_id: 1, host: "h".into(), port: 9092, rack: None, alone: true };
+        let broker = Incarnation { node_id: 1, epoch: 2 };
+        let partition = (id, 1);
+        let stores = WalStores { current: Some("a".to_owned()), former: BTreeSet::from(["b".to_owned()]) };
+        let handoff =
+            Handoff { partition, tenure: 2, to: 3, state: Bytes::from_static(&[0, 255, 7]), link: None };
+        let hold = ProducerHold { id: 1, attempt: 2, topics: BTreeSet::from(["t".to_owned()]), for_ms: 3 };
+        let sealed = sealed_range(id, object);
+        let page = IndexPage::of(IndexObject { id: object, length: 1, checksum: 2 }, &[sealed]).unwrap();
+        let gap = Gap { partition, first_offset: 2, last_offset: 3, object };
         vec![
             ClusterCreated { cluster_id: "c".to_owned(), store_id: id }.into(),
             TopicCreated { name: "t".into(), id, partitions: 3, configs: configs("a"), internal: true }
@@ -264,7 +296,7 @@ mod tests {
             .into(),
             LogStartAdvanced { node_id: 1, epoch: 0, topic_id: id, partition: 1, offset: i64::MAX }.into(),
             LeaderEpochRaised { topic_id: id, partition: 1, epoch: 4, start_offset: 5 }.into(),
-            BrokerRegistered { node_id: 1, host: "h".into(), port: 9092, rack: None, alone: true }.into(),
+            registered.clone().into(),
             ProducerIdsTaken { from: 1, up_to: 2 }.into(),
             WalBound {
                 node_id: 1,
@@ -294,6 +326,42 @@ mod tests {
             .into(),
             AclsCreated { acls: vec![read_orders("ann"), read_orders("ben")] }.into(),
             AclsDeleted { acls: vec![read_orders("ann")] }.into(),
+            WalStoresSet { node_id: 1, epoch: 2, stores }.into(),
+            BrokerJoined {
+                broker: registered,
+                listeners: BTreeMap::from([("A".to_owned(), ("h".to_owned(), 9092))]),
+                peer_address: "h:9093".to_owned(),
+                format: Format::V2,
+                token: Some(id),
+            }
+            .into(),
+            BrokerStateChanged { broker, change: StateChange::Down { taker: broker, challenge: Some(3) } }
+                .into(),
+            PartitionsTransferred { from: broker, handoffs: vec![handoff], reason: "r".into(), time_ms: 4 }
+                .into(),
+            HandoffsAbsorbed { partitions: vec![(partition, 2)] }.into(),
+            OwnerChecked { owner: broker, partitions: vec![partition] }.into(),
+            PartitionPinned { partition, replicas: vec![2, 3] }.into(),
+            ProducersHeld { link: "l".into(), hold: Some(hold), expected: Some(4) }.into(),
+            FormatRaised { format: Format::LATEST, readers: vec![broker], upgraded_ms: Some(3) }.into(),
+            IndexSealed { page, born: 3, size_bytes: 9, replaced: vec![object] }.into(),
+            IndexUnsealed {
+                page,
+                ranges: vec![sealed],
+                remaining: vec![IndexPage { base_offset: 3, ..page }],
+            }
+            .into(),
+            ObjectsInspected {
+                time_ms: 1,
+                with_dead_bytes: vec![object],
+                measured: vec![(object, page.totals)],
+            }
+            .into(),
+            PrefixesErased { object, log_starts: vec![(partition, 2)] }.into(),
+            BackupChanged::new("d", id, BackupStep::Served { expiry_resumes_ms: 1 }).into(),
+            DamageChanged::Accepted { object, ranges: vec![sealed.range], gaps: vec![gap], unlisted: 1 }
+                .into(),
+            TrashChanged::new(id, 1, TrashStep::Deleted).into(),
         ]
     }
 
@@ -314,6 +382,9 @@ mod tests {
     #[test]
     fn every_kind_survives_a_round_trip_in_its_group() {
         let all = one_of_each();
+        for &kind in EntryKind::VARIANTS {
+            assert!(all.iter().any(|entry| EntryKind::from(entry) == kind), "one_of_each lacks {kind:?}");
+        }
         let groups = [encode_group(&all), encode_group(&all[..2]), encode_group(&[])];
         let decoded = decode_slot(encode_slot(&groups)).unwrap();
         assert_eq!(decoded, [all.clone(), all[..2].to_vec(), Vec::new()]);

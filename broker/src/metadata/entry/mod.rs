@@ -77,6 +77,8 @@ macro_rules! entries {
 
         /// One change of the metadata.
         #[derive(Clone, Debug, PartialEq)]
+        #[cfg_attr(test, derive(strum::EnumDiscriminants))]
+        #[cfg_attr(test, strum_discriminants(name(EntryKind), derive(strum::VariantArray)))]
         pub enum Entry {
             $($kind($kind),)*
         }
