@@ -16,7 +16,8 @@ const REPORTED_AFTER: Duration = Duration::from_secs(300);
 /// A job never succeeds again if its work has moved to another broker, so its failures must expire.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Job {
     Upload,
     Retention,
@@ -42,28 +43,7 @@ pub enum Job {
 
 impl Job {
     fn name(self) -> &'static str {
-        match self {
-            Job::Upload => "upload",
-            Job::Retention => "retention",
-            Job::Merge => "merge",
-            Job::Compaction => "compaction",
-            Job::Index => "index",
-            Job::Collection => "collection",
-            Job::Sweep => "sweep",
-            Job::Checkpoint => "checkpoint",
-            Job::MetadataTrim => "metadata_trim",
-            Job::MetadataRead => "metadata_read",
-            Job::MetadataCheck => "metadata_check",
-            Job::WalCollection => "wal_collection",
-            Job::FormerWalCollection => "former_wal_collection",
-            Job::Balancing => "balancing",
-            Job::GroupLoad => "group_load",
-            Job::OffsetExpiry => "offset_expiry",
-            Job::TransactionLoad => "transaction_load",
-            Job::TransactionTimeout => "transaction_timeout",
-            Job::TransactionExpiry => "transaction_expiry",
-            Job::TopicUse => "topic_use",
-        }
+        self.into()
     }
 
     fn runs_on_controller(self) -> bool {

@@ -8,9 +8,11 @@ use crate::freshness::FreshnessChart;
 use crate::quantity::{At, Count, Millis};
 use crate::scorecard::ScorecardModel;
 
-/// Whether something is good, bad or neither.
+/// Whether something is good, bad or neither. It is displayed as the class that the style sheet knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum Tone {
     /// Neither good nor bad.
     #[default]
@@ -21,18 +23,6 @@ pub enum Tone {
     Caution,
     /// Not as it should be.
     Bad,
-}
-
-impl std::fmt::Display for Tone {
-    /// The class that the style sheet knows.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Tone::Plain => "plain",
-            Tone::Good => "good",
-            Tone::Caution => "caution",
-            Tone::Bad => "bad",
-        })
-    }
 }
 
 /// Everything that the report shows, in that order.

@@ -72,6 +72,8 @@ use utoipa::ToSchema;
 /// One of the two clusters of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum Side {
     /// The legacy cluster.
     Source,
@@ -86,14 +88,5 @@ impl Side {
             Self::Source => Self::Target,
             Self::Target => Self::Source,
         }
-    }
-}
-
-impl std::fmt::Display for Side {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Source => "source",
-            Self::Target => "target",
-        })
     }
 }

@@ -14,6 +14,8 @@ const MINUTES_PER_DAY: u16 = 24 * 60;
 /// How far a migration goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Until {
     /// The topics are mirrored and compared.
     Linked,
@@ -26,11 +28,7 @@ pub enum Until {
 
 impl Until {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Until::Linked => "linked",
-            Until::Consumers => "consumers",
-            Until::Producers => "producers",
-        }
+        self.into()
     }
 }
 
@@ -38,8 +36,8 @@ impl FromStr for Until {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Until, Self::Err> {
-        let all = [Until::Linked, Until::Consumers, Until::Producers];
-        all.into_iter().find(|it| it.as_str() == text).ok_or("specify linked, consumers or producers")
+        let all = <Until as strum::VariantArray>::VARIANTS;
+        all.iter().copied().find(|it| it.as_str() == text).ok_or("specify linked, consumers or producers")
     }
 }
 

@@ -77,6 +77,8 @@ pub struct Pinned {
 /// Who was measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[derive(strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Who {
     /// Towpath's broker.
     Towpath,
@@ -102,12 +104,7 @@ impl Who {
 
     /// In names of topics.
     pub fn slug(self) -> &'static str {
-        match self {
-            Who::Towpath => "towpath",
-            Who::Kafka => "kafka",
-            Who::KafkaFsync => "kafka-fsync",
-            Who::Device => "device",
-        }
+        self.into()
     }
 }
 

@@ -80,8 +80,9 @@ pub struct GroupConfig {
 }
 
 /// The directions in which a group with members may change its protocol. An empty group always may.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum MigrationPolicy {
     Bidirectional,
     /// From the classic protocol to the consumer protocol.
@@ -93,12 +94,7 @@ pub enum MigrationPolicy {
 
 impl MigrationPolicy {
     pub fn name(self) -> &'static str {
-        match self {
-            MigrationPolicy::Bidirectional => "bidirectional",
-            MigrationPolicy::Upgrade => "upgrade",
-            MigrationPolicy::Downgrade => "downgrade",
-            MigrationPolicy::Disabled => "disabled",
-        }
+        self.into()
     }
 }
 

@@ -23,7 +23,7 @@ use super::timers::Timers;
 use super::topics::TopicsCache;
 use super::transactional::GroupsByProducer;
 use super::trashed_offsets::kept_topic;
-use super::{RouteView, expire, load, route};
+use super::{RouteView, expire, load};
 use crate::background::Background;
 use crate::config::GroupConfig;
 use crate::jobs::JobHealth;
@@ -147,7 +147,7 @@ impl Groups {
         let group = self.inner.find(group_id)?;
         let group = group.lock();
         let record = group.route.as_ref()?;
-        let route = route::name(record.route);
+        let route = record.route.name();
         Some(RouteView { link: record.link.clone(), route, attempt: record.attempt })
     }
 

@@ -148,15 +148,6 @@ fn conflict(message: impl Into<String>, fix: &str) -> LinkGroupError {
     LinkGroupError { code: code::ROUTE_CONFLICT, message: message.into(), fix: Some(fix.to_owned()) }
 }
 
-/// The route's name as configs and tools show it.
-pub(super) fn name(route: Route) -> &'static str {
-    match route {
-        Route::Source => "source",
-        Route::Draining => "draining",
-        Route::Target => "target",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use towpath_wire::private::GroupOffset;

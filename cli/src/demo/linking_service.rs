@@ -3,7 +3,6 @@
 //! key.
 
 use std::cmp::Reverse;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +48,8 @@ const PAUSE_MAX: &str = "15s";
 const CAUGHT_UP_MS: i64 = 1_000;
 
 /// A verb that moves a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum MoveKind {
     /// From source to target.
     Cutover,
@@ -67,16 +67,7 @@ impl MoveKind {
     }
 
     fn name(self) -> &'static str {
-        match self {
-            MoveKind::Cutover => "cutover",
-            MoveKind::Rollback => "rollback",
-        }
-    }
-}
-
-impl fmt::Display for MoveKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+        self.into()
     }
 }
 

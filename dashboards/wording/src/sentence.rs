@@ -162,7 +162,6 @@ fn comparison(body: &Body) -> Option<String> {
             plural(uncompared.iter().map(|range| range.offsets() as i64).sum(), "offset")
         ),
         Body::DiffVerdict { verdict, partitions, counts, .. } => {
-            let verdict = verdict_word(*verdict);
             format!("diff verdict {verdict}: {}, {}", compared(partitions), differences(counts))
         }
         _ => return None,
@@ -182,9 +181,8 @@ fn group(body: &Body) -> Option<String> {
         }
         Body::GatesEvaluated { group, verb, verdict, gates, is_hold } => {
             format!(
-                "{} of {group}: gates {}, {}",
+                "{} of {group}: gates {verdict}, {}",
                 if *is_hold { "Hold" } else { verb_word(*verb) },
-                verdict_word(*verdict),
                 gate_counts(gates)
             )
         }
@@ -391,14 +389,6 @@ pub fn verb_word(verb: MoveKind) -> &'static str {
     match verb {
         MoveKind::Cutover => "Cutover",
         MoveKind::Rollback => "Rollback",
-    }
-}
-
-fn verdict_word(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Pass => "pass",
-        Verdict::Inconclusive => "inconclusive",
-        Verdict::Fail => "fail",
     }
 }
 

@@ -10,8 +10,6 @@ mod hosts;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 pub use self::hosts::{Subnet, host_includes, is_subnet, parse_subnet};
@@ -23,15 +21,19 @@ pub const WILDCARD: &str = "*";
 /// The principal that matches every user.
 pub const EVERYBODY: &str = "User:*";
 
-/// A kind of resource, with its code on the wire.
+/// A kind of resource, with its code on the wire. It is displayed as the name that `kafka-acls.sh` uses in
+/// its options, such as `topic` in `--topic`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::Display, strum::VariantArray)]
+#[strum(serialize_all = "kebab-case")]
 pub enum ResourceType {
     Topic = 2,
     Group = 3,
     Cluster = 4,
     TransactionalId = 5,
     DelegationToken = 6,
+    #[strum(serialize = "user-principal")]
     User = 7,
 }
 
@@ -45,9 +47,11 @@ pub enum Pattern {
     Prefixed = 4,
 }
 
-/// What a client does with a resource, with its code on the wire.
+/// What a client does with a resource, with its code on the wire. It is displayed as the name that
+/// `kafka-acls.sh --operation` accepts, such as `DescribeConfigs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::Display, strum::EnumString, strum::VariantArray)]
 pub enum Operation {
     All = 2,
     Read = 3,
@@ -75,18 +79,11 @@ pub enum Permission {
 
 impl ResourceType {
     /// All types.
-    pub const ALL: [ResourceType; 6] = [
-        ResourceType::Topic,
-        ResourceType::Group,
-        ResourceType::Cluster,
-        ResourceType::TransactionalId,
-        ResourceType::DelegationToken,
-        ResourceType::User,
-    ];
+    pub const ALL: &[ResourceType] = <ResourceType as strum::VariantArray>::VARIANTS;
 
     /// The type of this code; `None`: no type, or any.
     pub fn from_code(code: i8) -> Option<ResourceType> {
-        ResourceType::ALL.into_iter().find(|kind| *kind as i8 == code)
+        ResourceType::ALL.iter().copied().find(|kind| *kind as i8 == code)
     }
 
     /// The operations that such a resource has (Kafka's `AclEntry.supportedOperations`).
@@ -107,20 +104,6 @@ impl ResourceType {
     }
 }
 
-/// The name that `kafka-acls.sh` uses in its options, such as `topic` in `--topic`.
-impl fmt::Display for ResourceType {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ResourceType::Topic => "topic",
-            ResourceType::Group => "group",
-            ResourceType::Cluster => "cluster",
-            ResourceType::TransactionalId => "transactional-id",
-            ResourceType::DelegationToken => "delegation-token",
-            ResourceType::User => "user-principal",
-        })
-    }
-}
-
 impl Pattern {
     /// The pattern of this code; `None`: it names no single one.
     pub fn from_code(code: i8) -> Option<Pattern> {
@@ -130,26 +113,11 @@ impl Pattern {
 
 impl Operation {
     /// All operations.
-    pub const ALL: [Operation; 14] = [
-        Operation::All,
-        Operation::Read,
-        Operation::Write,
-        Operation::Create,
-        Operation::Delete,
-        Operation::Alter,
-        Operation::Describe,
-        Operation::ClusterAction,
-        Operation::DescribeConfigs,
-        Operation::AlterConfigs,
-        Operation::IdempotentWrite,
-        Operation::CreateTokens,
-        Operation::DescribeTokens,
-        Operation::TwoPhaseCommit,
-    ];
+    pub const ALL: &[Operation] = <Operation as strum::VariantArray>::VARIANTS;
 
     /// The operation of this code; `None`: no operation, or any.
     pub fn from_code(code: i8) -> Option<Operation> {
-        Operation::ALL.into_iter().find(|operation| *operation as i8 == code)
+        Operation::ALL.iter().copied().find(|operation| *operation as i8 == code)
     }
 
     /// Its bit, as `authorized_operations` of many responses has it.
@@ -157,9 +125,9 @@ impl Operation {
         1 << self as i8
     }
 
-    /// The operation with this name, as [`fmt::Display`] writes it.
+    /// The operation with this name, as [`std::fmt::Display`] writes it.
     pub fn from_name(name: &str) -> Option<Operation> {
-        Operation::ALL.into_iter().find(|operation| operation.to_string() == name)
+        name.parse().ok()
     }
 
     /// The bits of the operations whose ALLOW ACLs allow this operation (Kafka's
@@ -188,13 +156,6 @@ impl Operation {
     /// Whether a DENY ACL for this operation denies `requested`.
     pub fn denies(self, requested: Operation) -> bool {
         self.bit() & requested.denied_by() != 0
-    }
-}
-
-/// The name that `kafka-acls.sh --operation` accepts, such as `DescribeConfigs`.
-impl fmt::Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
     }
 }
 

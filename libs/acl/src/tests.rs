@@ -7,7 +7,7 @@ use super::*;
 /// The JSON strings of all values that have a wire code, each after its code.
 fn stored<T>(from_code: fn(i8) -> Option<T>) -> String
 where
-    T: Serialize + DeserializeOwned + PartialEq + fmt::Debug,
+    T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug,
 {
     let forms = (i8::MIN..=i8::MAX).filter_map(|code| {
         let value = from_code(code)?;
@@ -35,13 +35,15 @@ fn wire_codes_and_stored_names_do_not_change() {
 
 #[test]
 fn operations_have_the_names_of_kafka_acls_sh() {
-    let names = Operation::ALL.map(|operation| operation.to_string());
+    let names: Vec<String> = Operation::ALL.iter().map(Operation::to_string).collect();
     assert_eq!(
         names.join(" "),
         "All Read Write Create Delete Alter Describe ClusterAction DescribeConfigs AlterConfigs IdempotentWrite \
          CreateTokens DescribeTokens TwoPhaseCommit"
     );
-    assert_eq!(names.map(|name| Operation::from_name(&name)), Operation::ALL.map(Some));
+    for &operation in Operation::ALL {
+        assert_eq!(Operation::from_name(&operation.to_string()), Some(operation));
+    }
     assert_eq!(Operation::from_name("read"), None);
 }
 
@@ -55,8 +57,8 @@ fn only_allow_acls_imply_other_operations() {
         (Alter, Describe),
         (AlterConfigs, DescribeConfigs),
     ];
-    for of_acl in Operation::ALL {
-        for requested in Operation::ALL {
+    for &of_acl in Operation::ALL {
+        for &requested in Operation::ALL {
             let matches = of_acl == All || of_acl == requested;
             assert_eq!(of_acl.denies(requested), matches, "DENY {of_acl}, {requested}");
             let allows = matches || implied.contains(&(of_acl, requested));

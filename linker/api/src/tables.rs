@@ -17,8 +17,9 @@ pub struct TableList {
 }
 
 /// What the service does with a table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum TableState {
     /// The service has not read the topic yet.
     Starting,
@@ -38,15 +39,7 @@ pub enum TableState {
 
 impl TableState {
     pub fn as_str(self) -> &'static str {
-        match self {
-            TableState::Starting => "starting",
-            TableState::Backfilling => "backfilling",
-            TableState::Running => "running",
-            TableState::Stalled => "stalled",
-            TableState::Paused => "paused",
-            TableState::Halted => "halted",
-            TableState::Removed => "removed",
-        }
+        self.into()
     }
 }
 

@@ -12,7 +12,8 @@ use towpath_shared_log::{LogError, StoreError};
 use towpath_wire::client::ClientError;
 
 /// The component that caused an error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Kind {
     /// The request, plan or file.
     Caller,
@@ -29,13 +30,7 @@ pub enum Kind {
 impl Kind {
     /// The stable name in JSON output.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Kind::Caller => "caller",
-            Kind::Source => "source",
-            Kind::Target => "target",
-            Kind::Store => "store",
-            Kind::Bug => "bug",
-        }
+        self.into()
     }
 }
 

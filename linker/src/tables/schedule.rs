@@ -23,7 +23,8 @@ const BUSY_RETRY: Duration = Duration::from_secs(2);
 /// A leader election or a lost connection is not an alarm.
 const FAILURES_BEFORE_ALARM: u32 = 2;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub(super) enum Job {
     Write,
     Mask,
@@ -34,18 +35,11 @@ pub(super) enum Job {
 }
 
 impl Job {
-    const ALL: [Job; 6] = [Job::Write, Job::Mask, Job::Erase, Job::Maintain, Job::DeleteOrphans, Job::Sample];
+    const ALL: &[Job] = <Job as strum::VariantArray>::VARIANTS;
 
     /// Identifies the job in the subject of its alarm.
     pub fn name(self) -> &'static str {
-        match self {
-            Job::Write => "write",
-            Job::Mask => "mask",
-            Job::Erase => "erase",
-            Job::Maintain => "maintain",
-            Job::DeleteOrphans => "delete_orphans",
-            Job::Sample => "sample",
-        }
+        self.into()
     }
 
     /// How an alarm about the job begins.
@@ -113,12 +107,12 @@ impl ManagedTable {
         let env = &self.context.env;
         let started = env.elapsed();
         loop {
-            for job in Job::ALL {
+            for &job in Job::ALL {
                 if self.due(job, started).is_some_and(|at| at <= env.elapsed()) {
                     self.attempt(job).await;
                 }
             }
-            let next = Job::ALL.into_iter().filter_map(|job| self.due(job, started)).min();
+            let next = Job::ALL.iter().filter_map(|&job| self.due(job, started)).min();
             // An erasure's deadline is on the wall clock, and a journal entry whose outcome was unknown
             // notifies nobody.
             let wait = next.map_or(MINUTE, |at| at.saturating_sub(env.elapsed()).min(MINUTE));

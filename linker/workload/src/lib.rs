@@ -76,7 +76,8 @@ impl WorkloadOptions {
 }
 
 /// What a client did.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Kind {
     /// Looked at an item.
     View,
@@ -93,13 +94,7 @@ pub enum Kind {
 impl Kind {
     /// The name in the event's `kind` field.
     pub fn name(self) -> &'static str {
-        match self {
-            Kind::View => "view",
-            Kind::Cart => "cart",
-            Kind::Search => "search",
-            Kind::Order => "order",
-            Kind::Impression => "impression",
-        }
+        self.into()
     }
 }
 

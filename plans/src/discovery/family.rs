@@ -191,6 +191,8 @@ pub struct FamilyFinding {
 /// How a finding affects a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum FindingSeverity {
     /// A part of the family cannot move as it is.
     Blocker,
@@ -198,16 +200,6 @@ pub enum FindingSeverity {
     Warning,
     /// The move needs no change to the plan.
     Note,
-}
-
-impl fmt::Display for FindingSeverity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            FindingSeverity::Blocker => "blocker",
-            FindingSeverity::Warning => "warning",
-            FindingSeverity::Note => "note",
-        })
-    }
 }
 
 /// The kinds of findings.

@@ -7,8 +7,9 @@ use crate::model::format_rounded;
 use crate::transition::MoveKind;
 
 /// A type of group that Towpath cannot move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, strum::EnumString)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum UnsupportedGroup {
     /// The Streams rebalance protocol (KIP-1071).
     Streams,
@@ -19,11 +20,7 @@ pub enum UnsupportedGroup {
 impl UnsupportedGroup {
     /// From the group type in a ListGroups response, in lower case.
     pub fn of(group_type: &str) -> Option<UnsupportedGroup> {
-        match group_type {
-            "streams" => Some(Self::Streams),
-            "share" => Some(Self::Share),
-            _ => None,
-        }
+        group_type.parse().ok()
     }
 
     /// Why `group` cannot be moved.

@@ -78,6 +78,8 @@ use crate::evidence::GateRecord;
 /// The verdict of a gate, or of all of them. Ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum Verdict {
     /// The limit is met.
     Pass,
@@ -87,22 +89,14 @@ pub enum Verdict {
     Fail,
 }
 
-impl std::fmt::Display for Verdict {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Pass => "pass",
-            Self::Inconclusive => "inconclusive",
-            Self::Fail => "fail",
-        })
-    }
-}
-
 /// The name of a gate.
 ///
 /// Each variant's comment is published in `docs/reference/gates.md`. It says what the gate measures, and has
 /// the items `Applies to`, `Limit` and `Fix`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
+#[derive(strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum GateName {
     /// Measures how far the mirror is behind in the partitions that the move concerns, in time and in
     /// offsets. The gate also fails if one of the partitions is halted or the family is paused.
@@ -402,39 +396,7 @@ pub enum GateName {
 impl GateName {
     /// Its name in files, evidence and output.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::MirrorLag => "mirror-lag",
-            Self::Diff => "diff",
-            Self::DiffTail => "diff-tail",
-            Self::OpenTransactions => "open-transactions",
-            Self::Members => "members",
-            Self::MembersReady => "members-ready",
-            Self::OrderlyStop => "orderly-stop",
-            Self::Permissions => "permissions",
-            Self::ClockSkew => "clock-skew",
-            Self::EvidenceWritable => "evidence-writable",
-            Self::WayBack => "way-back",
-            Self::After => "after",
-            Self::Writes => "writes",
-            Self::Streams => "streams",
-            Self::ExactlyOnce => "exactly-once",
-            Self::Positions => "positions",
-            Self::Pause => "pause",
-            Self::Settings => "settings",
-            Self::OpenFiles => "open-files",
-            Self::Access => "access",
-            Self::Schemas => "schemas",
-            Self::OnTarget => "on-target",
-            Self::Alarms => "alarms",
-            Self::Reading => "reading",
-            Self::Forwarding => "forwarding",
-            Self::DirectWriters => "direct-writers",
-            Self::Readiness => "readiness",
-            Self::Topics => "topics",
-            Self::Capacity => "capacity",
-            Self::Kafkajs => "kafkajs",
-            Self::Durability => "durability",
-        }
+        self.into()
     }
 }
 

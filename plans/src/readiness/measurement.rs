@@ -133,6 +133,8 @@ impl Check {
 /// The result of a check or a domain, ordered from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum Readiness {
     /// Measured recently, and within the budget.
     Pass,
@@ -140,16 +142,6 @@ pub enum Readiness {
     Unknown,
     /// Over the budget, or the measurement found a fault.
     Fail,
-}
-
-impl fmt::Display for Readiness {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Readiness::Pass => "pass",
-            Readiness::Unknown => "unknown",
-            Readiness::Fail => "fail",
-        })
-    }
 }
 
 /// Why a check does not pass.

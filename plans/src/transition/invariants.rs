@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_record_without_its_optional_fields_resumes_from_every_state() {
-        for state in S::ALL {
+        for &state in S::ALL {
             for verb in [None, Some(MoveKind::Cutover), Some(MoveKind::Rollback)] {
                 let old = GroupMove { verb, ..cutover(state) };
                 assert_eq!(check_change(&old, &old), Ok(()), "{old:?}");

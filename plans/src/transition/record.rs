@@ -9,8 +9,9 @@ use crate::commit_metadata::MetadataKind;
 use crate::{PlanHash, Side};
 
 /// The direction of a move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema, strum::Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum MoveKind {
     /// From source to target.
     Cutover,
@@ -44,18 +45,10 @@ impl MoveKind {
     }
 }
 
-impl std::fmt::Display for MoveKind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Cutover => "cutover",
-            Self::Rollback => "rollback",
-        })
-    }
-}
-
 /// The state of a group. [`GroupMove::verb`] gives the direction of a move in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::VariantArray)]
 pub enum GroupState {
     /// At rest; the route is `source`.
     OnSource,
@@ -94,23 +87,7 @@ pub enum GroupState {
 
 impl GroupState {
     /// Every state, in lifecycle order.
-    pub const ALL: [Self; 15] = [
-        Self::OnSource,
-        Self::Preflight,
-        Self::Fencing,
-        Self::Draining,
-        Self::FinalOffsets,
-        Self::Recorded,
-        Self::Committed,
-        Self::Verifying,
-        Self::OnTarget,
-        Self::SourceOnly,
-        Self::Undoing,
-        Self::Completing,
-        Self::Completed,
-        Self::Cancelling,
-        Self::Cancelled,
-    ];
+    pub const ALL: &[GroupState] = <GroupState as strum::VariantArray>::VARIANTS;
 
     /// Whether no operation is in progress.
     pub fn is_at_rest(self) -> bool {
@@ -152,8 +129,9 @@ impl std::fmt::Display for GroupState {
 }
 
 /// The route of a group at the target: where its members may run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema, strum::Display)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Route {
     /// On the source. Members on the target are held, or forwarded to the source with `redeploy: rolling`.
     Source,
@@ -161,16 +139,6 @@ pub enum Route {
     Draining,
     /// On the target.
     Target,
-}
-
-impl std::fmt::Display for Route {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Source => "source",
-            Self::Draining => "draining",
-            Self::Target => "target",
-        })
-    }
 }
 
 /// Towpath's membership that keeps a group from consuming on the source, with the data needed to take it over

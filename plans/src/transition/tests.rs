@@ -57,7 +57,7 @@ fn events() -> Vec<Event> {
 /// Every transition that exists: from, verb, event, to.
 fn all() -> Vec<(GroupState, Option<MoveKind>, &'static str, GroupState)> {
     let mut found = Vec::new();
-    for state in GroupState::ALL {
+    for &state in GroupState::ALL {
         let verbs =
             match state.is_at_rest() || matches!(state, GroupState::Completing | GroupState::Cancelling) {
                 true => vec![None],
@@ -165,7 +165,7 @@ fn the_diagram_names_every_transition_and_no_other() {
 #[test]
 fn every_state_but_the_ends_can_be_left_and_reached() {
     let all = all();
-    for state in GroupState::ALL {
+    for &state in GroupState::ALL {
         let left = all.iter().any(|(from, _, _, to)| *from == state && *to != state);
         let over = matches!(state, GroupState::Completed | GroupState::Cancelled);
         assert_eq!(left, !over, "{state:?}");
@@ -179,7 +179,7 @@ fn every_state_but_the_ends_can_be_left_and_reached() {
 fn a_verb_can_be_taken_back_until_the_record_step_and_not_after() {
     let abort = Event::Abort { reason: "no".into() };
     for verb in [MoveKind::Cutover, MoveKind::Rollback] {
-        for state in GroupState::ALL {
+        for &state in GroupState::ALL {
             let answer = transition(&record(state, Some(verb)), &abort, 0);
             assert_eq!(answer.is_ok(), state.is_before_record(), "{state:?}");
         }
@@ -398,7 +398,7 @@ fn a_group_leaves_a_lost_target_from_wherever_its_move_stands_and_not_from_the_s
     use GroupState as S;
     let lost = Event::TargetLost { actor: "ann".into(), reason: "fire".into(), repeated: Vec::new() };
     for verb in [MoveKind::Cutover, MoveKind::Rollback] {
-        for state in S::ALL {
+        for &state in S::ALL {
             let stays = matches!(state, S::OnSource | S::SourceOnly | S::Cancelling) || state.is_over();
             let next = transition(&record(state, Some(verb)), &lost, 0);
             assert_eq!(next.is_err(), stays || state == S::Completing, "{state:?}");
@@ -484,7 +484,7 @@ fn a_link_is_not_cancelled_under_a_group_that_is_away() {
 
 #[test]
 fn a_refusal_says_where_a_group_or_a_link_stands_in_words() {
-    let words: BTreeSet<String> = GroupState::ALL.map(|state| state.to_string()).into();
+    let words: BTreeSet<String> = GroupState::ALL.iter().map(GroupState::to_string).collect();
     assert_eq!(words.len(), GroupState::ALL.len());
     assert!(
         words.iter().all(|word| !word.contains(|c: char| c.is_uppercase() || "_{}".contains(c))),

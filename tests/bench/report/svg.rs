@@ -10,7 +10,8 @@ pub struct Svg {
 }
 
 /// Where a text stands against its place.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Anchor {
     Start,
     Middle,
@@ -56,11 +57,6 @@ impl Svg {
 
     fn styled(&mut self, (x, y): (f64, f64), style: (Anchor, f64, &str, &str), text: &str) {
         let (anchor, size, fill, weight) = style;
-        let anchor = match anchor {
-            Anchor::Start => "start",
-            Anchor::Middle => "middle",
-            Anchor::End => "end",
-        };
         let text = escaped(text);
         self.element(format_args!(
             "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" font-size=\"{size}\" fill=\"{fill}\" \

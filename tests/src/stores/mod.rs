@@ -29,7 +29,8 @@ use servers::Server;
 pub const BUCKET: &str = "towpath";
 
 /// A kind of object store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "lowercase")]
 pub enum StoreKind {
     /// A folder.
     File,
@@ -55,39 +56,17 @@ impl FromStr for StoreKind {
     type Err = anyhow::Error;
 
     fn from_str(name: &str) -> Result<StoreKind> {
-        match name {
-            "file" => Ok(StoreKind::File),
-            "memory" => Ok(StoreKind::Memory),
-            "moto" => Ok(StoreKind::Moto),
-            "seaweedfs" => Ok(StoreKind::SeaweedFs),
-            "minio" => Ok(StoreKind::Minio),
-            "ceph" => Ok(StoreKind::Ceph),
-            "s3rver" => Ok(StoreKind::S3rver),
-            "azurite" => Ok(StoreKind::Azurite),
-            "google" => Ok(StoreKind::Google),
-            _ => {
-                bail!(
-                    "no store {name:?}; fix: file, memory, ceph, minio, moto, seaweedfs, s3rver, azurite or google"
-                )
-            }
-        }
+        let all = <StoreKind as strum::VariantArray>::VARIANTS;
+        all.iter().copied().find(|kind| kind.name() == name).with_context(|| {
+            format!("no store {name:?}; fix: file, memory, ceph, minio, moto, seaweedfs, s3rver, azurite or google")
+        })
     }
 }
 
 impl StoreKind {
     /// As it is named on the command line.
     pub fn name(self) -> &'static str {
-        match self {
-            StoreKind::File => "file",
-            StoreKind::Memory => "memory",
-            StoreKind::Moto => "moto",
-            StoreKind::SeaweedFs => "seaweedfs",
-            StoreKind::Minio => "minio",
-            StoreKind::Ceph => "ceph",
-            StoreKind::S3rver => "s3rver",
-            StoreKind::Azurite => "azurite",
-            StoreKind::Google => "google",
-        }
+        self.into()
     }
 
     /// The programs that its server needs.

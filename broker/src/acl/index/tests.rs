@@ -106,7 +106,7 @@ proptest! {
                 for name in NAMES {
                     let resource = Resource { resource_type, name };
                     let rights = acls.rights(&principal, address, resource);
-                    for operation in Operation::ALL {
+                    for &operation in Operation::ALL {
                         let scanned = left.iter().filter(|acl| concerns(acl, resource) && is_for(acl, user, host));
                         let expected = permits(scanned.copied(), operation);
                         prop_assert_eq!(rights.permit(operation), expected, "{} {:?} {:?}", user, operation, resource);
@@ -140,7 +140,7 @@ proptest! {
         };
         prop_assert_eq!(acls.select(&filter).collect::<Vec<_>>(), concerned.clone());
         let rights = acls.rights(&Principal::user("ann"), HOSTS[0].parse().unwrap(), resource);
-        for operation in Operation::ALL {
+        for &operation in Operation::ALL {
             let scanned = concerned.iter().map(|acl| &***acl).filter(|acl| is_for(acl, "ann", HOSTS[0]));
             prop_assert_eq!(rights.permit(operation), permits(scanned, operation), "{:?}", operation);
         }

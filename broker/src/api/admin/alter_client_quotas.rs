@@ -131,7 +131,7 @@ fn check_address(text: &str) -> Result<(), ApiError> {
 
 /// The quota of this name, if this entity can have it.
 fn quota(entity: &QuotaEntity, name: &str) -> Result<Quota, ApiError> {
-    let found = Quota::ALL.into_iter().find(|quota| quota.name() == name);
+    let found = Quota::ALL.iter().copied().find(|quota| quota.name() == name);
     let is_of_address = |quota: &Quota| *quota == Quota::ConnectionCreationRate;
     found.filter(|quota| is_of_address(quota) == entity.ip.is_some()).ok_or_else(|| {
         let names = Quota::ALL.iter().filter(|quota| is_of_address(quota) == entity.ip.is_some());

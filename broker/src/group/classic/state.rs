@@ -1,7 +1,8 @@
 //! The states of a classic group and the one function that moves between them.
 
 /// The state of a group, as in Apache Kafka.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::IntoStaticStr)]
+#[cfg_attr(test, derive(strum::VariantArray))]
 pub enum State {
     /// No members. May have committed offsets, and may wait for its first member.
     Empty,
@@ -17,6 +18,7 @@ pub enum State {
 
 /// An event that may change a group's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(test, derive(strum::VariantArray))]
 pub enum Event {
     /// Members were added, changed or lost: a new generation is needed.
     RebalanceNeeded,
@@ -33,19 +35,9 @@ pub enum Event {
 }
 
 impl State {
-    #[cfg(test)]
-    pub const ALL: [State; 5] =
-        [State::Empty, State::PreparingRebalance, State::CompletingRebalance, State::Stable, State::Dead];
-
     /// The state as Kafka's tools print it.
     pub fn name(self) -> &'static str {
-        match self {
-            State::Empty => "Empty",
-            State::PreparingRebalance => "PreparingRebalance",
-            State::CompletingRebalance => "CompletingRebalance",
-            State::Stable => "Stable",
-            State::Dead => "Dead",
-        }
+        self.into()
     }
 
     /// The state after `event`, or `None` when the event cannot happen in this state.
@@ -108,16 +100,9 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use strum::VariantArray;
 
-    const EVENTS: [Event; 6] = [
-        Event::RebalanceNeeded,
-        Event::JoinPhaseDone,
-        Event::MembersGone,
-        Event::AssignmentReceived,
-        Event::Evicted,
-        Event::Deleted,
-    ];
+    use super::*;
 
     fn diagram() -> Vec<(String, String, String)> {
         let lines = include_str!("state.rs").lines().filter_map(|line| line.trim().strip_prefix("///   "));
@@ -134,8 +119,8 @@ mod tests {
     #[test]
     fn the_diagram_names_every_transition_and_no_other() {
         let mut real = Vec::new();
-        for from in State::ALL {
-            for event in EVENTS {
+        for &from in State::VARIANTS {
+            for &event in Event::VARIANTS {
                 if let Some(to) = from.after(event) {
                     real.push((from.name().to_owned(), format!("{event:?}"), to.name().to_owned()));
                 }
@@ -149,6 +134,6 @@ mod tests {
 
     #[test]
     fn nothing_leads_out_of_dead() {
-        assert!(EVENTS.iter().all(|event| State::Dead.after(*event).is_none()));
+        assert!(Event::VARIANTS.iter().all(|event| State::Dead.after(*event).is_none()));
     }
 }

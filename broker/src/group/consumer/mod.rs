@@ -76,7 +76,7 @@ impl Timing {
 }
 
 /// The state of a group, as Kafka's tools print it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
 pub enum State {
     Empty,
     /// The target assignment of the group epoch is not computed yet.
@@ -88,12 +88,7 @@ pub enum State {
 
 impl State {
     pub fn name(self) -> &'static str {
-        match self {
-            State::Empty => "Empty",
-            State::Assigning => "Assigning",
-            State::Reconciling => "Reconciling",
-            State::Stable => "Stable",
-        }
+        self.into()
     }
 }
 

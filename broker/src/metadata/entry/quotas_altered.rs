@@ -11,6 +11,8 @@ use crate::metadata::image::Image;
 /// What a quota limits, by Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::IntoStaticStr, strum::VariantArray)]
+#[strum(serialize_all = "snake_case")]
 pub enum Quota {
     /// Bytes of Produce requests.
     ProducerByteRate,
@@ -26,23 +28,11 @@ pub enum Quota {
 
 impl Quota {
     /// All of them.
-    pub const ALL: [Quota; 5] = [
-        Quota::ProducerByteRate,
-        Quota::ConsumerByteRate,
-        Quota::RequestPercentage,
-        Quota::ControllerMutationRate,
-        Quota::ConnectionCreationRate,
-    ];
+    pub const ALL: &[Quota] = <Quota as strum::VariantArray>::VARIANTS;
 
     /// The name in the protocol, in `kafka-configs` and in metrics.
     pub fn name(self) -> &'static str {
-        match self {
-            Quota::ProducerByteRate => "producer_byte_rate",
-            Quota::ConsumerByteRate => "consumer_byte_rate",
-            Quota::RequestPercentage => "request_percentage",
-            Quota::ControllerMutationRate => "controller_mutation_rate",
-            Quota::ConnectionCreationRate => "connection_creation_rate",
-        }
+        self.into()
     }
 }
 
@@ -139,7 +129,7 @@ mod tests {
 
     #[test]
     fn quotas_have_the_same_names_in_the_log_as_in_the_protocol() {
-        for quota in Quota::ALL {
+        for &quota in Quota::ALL {
             assert_eq!(serde_json::to_value(quota).unwrap(), quota.name());
         }
     }

@@ -45,7 +45,8 @@ impl HtmlSafe for Cell {}
 impl HtmlSafe for Prose {}
 
 /// Each tone has a symbol as well as a color.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Tone {
     #[default]
     Plain,
@@ -54,19 +55,6 @@ pub enum Tone {
     Stale,
     Caution,
     Bad,
-}
-
-impl fmt::Display for Tone {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Tone::Plain => "plain",
-            Tone::Good => "good",
-            Tone::Active => "active",
-            Tone::Stale => "stale",
-            Tone::Caution => "caution",
-            Tone::Bad => "bad",
-        })
-    }
 }
 
 impl From<towpath_dashboards::report::Tone> for Tone {

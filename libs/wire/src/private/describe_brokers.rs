@@ -153,8 +153,9 @@ pub struct PutBudgetStatus {
 }
 
 /// Whether a broker serves clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum BrokerState {
     Up,
     /// The broker is transferring its partitions before it stops.
@@ -200,12 +201,7 @@ pub struct TransferStatus {
 
 impl BrokerState {
     pub fn as_str(self) -> &'static str {
-        match self {
-            BrokerState::Up => "up",
-            BrokerState::Draining => "draining",
-            BrokerState::Down => "down",
-            BrokerState::Stopped => "stopped",
-        }
+        self.into()
     }
 
     pub fn is_serving(self) -> bool {

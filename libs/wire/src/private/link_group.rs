@@ -98,8 +98,9 @@ pub enum GroupOp {
 }
 
 /// On which side a group consumes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Route {
     /// On the source: members that join early are held here.
     Source,
@@ -107,6 +108,13 @@ pub enum Route {
     Draining,
     /// On the target.
     Target,
+}
+
+impl Route {
+    /// The route's name as configs and tools show it.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
 }
 
 /// A committed position: the next record to read.

@@ -229,11 +229,12 @@ mod tests {
 
     #[test]
     fn only_acls_that_can_apply_to_a_family_are_listed() {
-        let acls = Operation::ALL.map(|operation| AclDescription::default().with_operation(operation as i8));
-        let resources = ResourceType::ALL.map(|kind| {
-            DescribeAclsResource::default().with_resource_type(kind as i8).with_acls(acls.to_vec())
+        let acls =
+            Operation::ALL.iter().map(|&operation| AclDescription::default().with_operation(operation as i8));
+        let resources = ResourceType::ALL.iter().map(|&kind| {
+            DescribeAclsResource::default().with_resource_type(kind as i8).with_acls(acls.clone().collect())
         });
-        let listed = parse(&DescribeAclsResponse::default().with_resources(resources.to_vec()));
+        let listed = parse(&DescribeAclsResponse::default().with_resources(resources.collect()));
         let codes: Vec<_> = listed.iter().map(|acl| (acl.kind as i8, acl.operation as i8)).collect();
         let expected = [2, 3, 5].map(|kind| [2, 3, 4, 5, 6, 7, 8, 10, 11].map(|operation| (kind, operation)));
         assert_eq!(codes, expected.concat());

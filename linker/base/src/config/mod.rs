@@ -232,8 +232,9 @@ pub struct TokenConfig {
 }
 
 /// What the holder of a token may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Role {
     /// Reads status.
     Viewer,
@@ -265,13 +266,7 @@ pub enum Right {
 impl Role {
     /// The role's name in the service's configuration and in the evidence.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Role::Viewer => "viewer",
-            Role::Operator => "operator",
-            Role::Approver => "approver",
-            Role::Auditor => "auditor",
-            Role::Worker => "worker",
-        }
+        self.into()
     }
 
     /// Whether the role has this permission.

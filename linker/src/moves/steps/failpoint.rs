@@ -3,10 +3,11 @@
 //! There is one before and one after each journal entry and each effect: `cutover:before:switch`,
 //! `cutover:after:journal:recorded`.
 
-use towpath_plans::transition::{Effect, GroupState, MoveKind, Route, effects_of};
+use towpath_plans::transition::{Effect, GroupState, MoveKind, effects_of};
 
 /// Whether a failpoint is before or after its action.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum Edge {
     Before,
     After,
@@ -58,20 +59,9 @@ pub fn names(verb: MoveKind) -> Vec<String> {
 /// `VERB:EDGE:journal:STATE` or `VERB:EDGE:EFFECT`.
 fn name(verb: Option<MoveKind>, edge: Edge, point: Point) -> String {
     let verb = verb.map_or("rest".to_owned(), |verb| verb.to_string());
-    let edge = match edge {
-        Edge::Before => "before",
-        Edge::After => "after",
-    };
     match point {
         Point::Journal(state) => format!("{verb}:{edge}:journal:{}", snake(state)),
-        Point::Effect(Effect::SetRoute { to, .. }) => {
-            let to = match to {
-                Route::Source => "source",
-                Route::Draining => "draining",
-                Route::Target => "target",
-            };
-            format!("{verb}:{edge}:route_{to}")
-        }
+        Point::Effect(Effect::SetRoute { to, .. }) => format!("{verb}:{edge}:route_{to}"),
         Point::Effect(effect) => format!("{verb}:{edge}:{}", snake(effect)),
     }
 }

@@ -10,6 +10,8 @@ const COLUMNS_SHOWN: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Misfit {
     /// The column is null, and `_rest` has the value.
     InRest,
@@ -24,12 +26,7 @@ pub enum Misfit {
 
 impl Misfit {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Misfit::InRest => "in_rest",
-            Misfit::Dropped => "dropped",
-            Misfit::ImplausibleUnit => "implausible_unit",
-            Misfit::Rounded => "rounded",
-        }
+        self.into()
     }
 }
 

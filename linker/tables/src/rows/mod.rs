@@ -73,7 +73,8 @@ pub struct Record<'a> {
 }
 
 /// The column `_kafka.kind`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Kind {
     Value,
     Tombstone,
@@ -82,11 +83,7 @@ pub enum Kind {
 
 impl Kind {
     pub fn as_str(self) -> &'static str {
-        match self {
-            Kind::Value => "value",
-            Kind::Tombstone => "tombstone",
-            Kind::Invalid => "invalid",
-        }
+        self.into()
     }
 }
 

@@ -33,6 +33,8 @@ const COVERED_MS_ENOUGH: u64 = 60_000;
 /// A step on a record's way. Each stage ends where the next one begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
+#[derive(strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum FreshnessStage {
     /// From the event until consumers can read the record on the side that is written first.
     Append,
@@ -56,13 +58,7 @@ impl FreshnessStage {
     ];
 
     pub fn as_str(self) -> &'static str {
-        match self {
-            FreshnessStage::Append => "append",
-            FreshnessStage::Mirror => "mirror",
-            FreshnessStage::Commit => "commit",
-            FreshnessStage::FeatureStore => "feature_store",
-            FreshnessStage::Ranker => "ranker",
-        }
+        self.into()
     }
 }
 

@@ -10,7 +10,7 @@ use super::history::{Decision, History, Input, Partition, RecordId, Topic, Write
 const EXAMPLES_MAX: usize = 5;
 
 /// A kind of finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::VariantArray)]
 #[serde(rename_all = "snake_case")]
 pub enum Anomaly {
     /// A record of a committed transaction is missing.
@@ -35,17 +35,7 @@ pub enum Anomaly {
 
 impl Anomaly {
     /// In the order of the report.
-    pub const ALL: [Anomaly; 9] = [
-        Anomaly::LostWrite,
-        Anomaly::AbortedRead,
-        Anomaly::TornTransaction,
-        Anomaly::Duplicate,
-        Anomaly::OffsetMismatch,
-        Anomaly::Misplaced,
-        Anomaly::Invented,
-        Anomaly::UnstableRead,
-        Anomaly::WrongResponse,
-    ];
+    pub const ALL: &[Anomaly] = <Anomaly as strum::VariantArray>::VARIANTS;
 
     /// The name in the report.
     pub fn name(self) -> &'static str {

@@ -6,7 +6,8 @@ use std::fmt;
 use towpath_wire::client::TopicPartition;
 
 /// The topics of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Topic {
     /// The input of the consume-transform-produce loops.
     Orders,
@@ -16,10 +17,7 @@ pub enum Topic {
 
 impl Topic {
     pub fn name(self) -> &'static str {
-        match self {
-            Topic::Orders => "orders",
-            Topic::Copies => "copies",
-        }
+        self.into()
     }
 }
 

@@ -170,7 +170,9 @@ impl fmt::Display for Outcome {
         ]);
         rows.extend(self.checked.errors.iter().map(|(error, count)| ("", format!("{count} of {error}"))));
         rows.extend(
-            Anomaly::ALL.map(|anomaly| (anomaly.name(), self.checked.findings.count(anomaly).to_string())),
+            Anomaly::ALL
+                .iter()
+                .map(|&anomaly| (anomaly.name(), self.checked.findings.count(anomaly).to_string())),
         );
         self.broker.write_table(f, &rows, &self.checked.findings.examples)
     }

@@ -14,7 +14,8 @@ use crate::group::records::PartitionSet;
 use crate::group::topics::Topic;
 
 /// The assignors that a member can name in `group.remote.assignor`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr)]
+#[strum(serialize_all = "lowercase")]
 pub enum Assignor {
     /// Balances the number of partitions, and moves as few as possible.
     Uniform,
@@ -41,14 +42,11 @@ struct Subscribed {
 
 impl Assignor {
     pub fn name(self) -> &'static str {
-        match self {
-            Assignor::Uniform => "uniform",
-            Assignor::Range => "range",
-        }
+        self.into()
     }
 
     pub(super) fn named(name: &str) -> Option<Assignor> {
-        [Assignor::Uniform, Assignor::Range].into_iter().find(|assignor| assignor.name() == name)
+        name.parse().ok()
     }
 
     /// Gives each partition of the subscriptions to one subscriber, and returns the partitions in the order
