@@ -1,5 +1,5 @@
-//! The Kafka clients that measure freshness. They have a client ID of their own, so they share their polls and
-//! connections only with each other.
+//! The Kafka clients that measure freshness. Operators must be able to limit measurements with a quota, so these
+//! clients have their own client ID, and share their polls and connections only with each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,12 @@ pub(crate) struct SharedPolls {
     spares: Arc<SpareConnections>,
 }
 
-/// Connects to each side on first use.
+/// One client for each side, which connects on first use.
 #[derive(Default)]
 pub(super) struct Clients([OnceCell<Client>; 2]);
 
 impl Clients {
-    pub fn of_link(link: &Link) -> Clients {
+    pub fn from_link(link: &Link) -> Clients {
         Clients([&link.source, &link.target].map(|cluster| OnceCell::new_with(Some(cluster.client.clone()))))
     }
 

@@ -1,4 +1,4 @@
-//! The metrics of freshness.
+//! Exports freshness to Prometheus: histograms of the sampled records, and gauges of the current window.
 
 use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntGaugeVec, Opts, Registry};
 use towpath_api::FamilyFreshness;
@@ -61,8 +61,8 @@ impl FreshnessMetrics {
 
     /// Counts a trace that has ended.
     pub(super) fn observe(&self, family: &str, group: &GroupPlan, trace: &Trace, now_ms: i64) {
-        let (name, budget_ms) = (group.name.as_str(), group.freshness_budget_ms);
-        let Some(timing) = trace.timing(budget_ms, now_ms) else { return };
+        let name = group.name.as_str();
+        let Some(timing) = trace.timing(group.freshness_budget_ms, now_ms) else { return };
         if timing.timeliness == Timeliness::Unobserved {
             return;
         }
@@ -92,9 +92,10 @@ impl FreshnessMetrics {
 
     /// Series that were never set cannot be removed, which is no error here.
     pub(super) fn remove(&self, plan: &Plan) {
-        let _ = self.problems.remove_label_values(&[&plan.family]);
+        let family = plan.family.as_str();
+        let _ = self.problems.remove_label_values(&[family]);
         for group in &plan.groups {
-            let [family, group] = [plan.family.as_str(), group.name.as_str()];
+            let group = group.name.as_str();
             let _ = self.total.remove_label_values(&[family, group]);
             let _ = self.p99.remove_label_values(&[family, group]);
             let _ = self.budget.remove_label_values(&[family, group]);

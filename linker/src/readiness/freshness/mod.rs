@@ -1,17 +1,21 @@
-//! Measures a family's freshness. The mirror reports the times of all batches, and [`lookups`] finds those that
-//! it misses. [`commits`] counts every record up to each group's commit, and [`follow`] takes weighted samples
-//! through the probes. These run in a [`session`], share one [`state`], and end in a [`report`].
+//! Measures a family's freshness: the time from an event until a consumer group has processed its record.
+//! Consumer lag counts only offsets, and applications must not need a change, so the service derives this time
+//! from record timestamps, committed offsets and probes.
+//!
+//! The mirror reports the timestamps of the batches that it fetches, and [`record_times`] finds the missing ones.
+//! [`committed_offsets`] counts every record that a group commits, and [`probing`] looks for sampled records in the
+//! group's feature store and ranker. These tasks run in a [`session`] and update one [`state`] for the [`report`].
 
 mod clients;
-mod commits;
-mod follow;
-mod holds;
-mod lookups;
+mod committed_offsets;
+mod drill_holds;
 mod metrics;
+mod probing;
+mod record_times;
 mod report;
 mod sampler;
 mod session;
-mod silence;
+mod stalled_groups;
 mod state;
 
 use std::collections::BTreeMap;
@@ -31,27 +35,25 @@ use towpath_plans::{Plan, Side};
 pub(crate) use self::clients::SharedPolls;
 pub(crate) use self::metrics::FreshnessMetrics;
 pub(crate) use self::report::Findings;
-use self::silence::Silence;
+use self::stalled_groups::CommitWaits;
 use self::state::State;
 use super::MeasuredFamily;
 use super::probes::{Fields, Probe};
 
-/// A receiver of the groups' progress that is further behind misses polls.
-const PROGRESS_MAX: usize = 64;
+/// The minimum capacity of the progress channel. A receiver that lags by more than the capacity misses polls.
+const PROGRESS_CAPACITY_MIN: usize = 64;
 
 /// The freshness of one family under one plan.
 pub(crate) struct Freshness {
     family: MeasuredFamily,
     fields: Arc<Fields>,
-    /// The smallest budget of any group.
     budget_ms_min: u64,
-    /// By name.
     probes: BTreeMap<String, Arc<Probe>>,
     metrics: FreshnessMetrics,
     shared_polls: Arc<PerCluster<SharedPolls>>,
     state: Mutex<State>,
     progress: broadcast::Sender<GroupProgress>,
-    /// While a drill's failure lasts: the worst result that it may explain, by group and side.
+    /// `Some` during a recovery drill's failure: the worst result that the drill may explain, by group and side.
     withheld: Mutex<Option<BTreeMap<(String, Side), Measurement>>>,
     /// Whether the family is idle and its window has neither records nor problems, so that nothing needs to be
     /// evaluated before the next record.
@@ -77,7 +79,7 @@ impl DrillInProgress<'_> {
         self.0.withheld.lock().get_or_insert_default();
     }
 
-    /// Stops excusing late records, and returns the failures that the scorecard has not shown.
+    /// Lets late records fail the scorecard again, and returns the failures that the scorecard has not shown.
     pub fn take_withheld(&self) -> Vec<Measurement> {
         self.0.withheld.lock().take().unwrap_or_default().into_values().collect()
     }
@@ -101,16 +103,18 @@ impl Freshness {
         shared_polls: Arc<PerCluster<SharedPolls>>,
     ) -> Arc<Freshness> {
         let fields = Fields::new(family.config.clone(), &family.plan, family.env());
-        let names =
-            family.plan.groups.iter().flat_map(|group| group.feature_store.iter().chain(&group.ranker));
-        let probe = |name: &String| {
-            Some((name.clone(), Arc::new(Probe::new(name, family.config.probes.get(name)?, fields.clone())?)))
-        };
-        let probes = names.filter_map(probe).collect();
+        let mut probes = BTreeMap::new();
+        for group in &family.plan.groups {
+            for name in group.feature_store.iter().chain(&group.ranker) {
+                let Some(config) = family.config.probes.get(name) else { continue };
+                let Some(probe) = Probe::new(name, config, fields.clone()) else { continue };
+                probes.insert(name.clone(), Arc::new(probe));
+            }
+        }
         let mut state = State::new(&family.plan, family.origin());
         family.ledger.with_measurements(|recorded| {
             for group in &mut state.groups {
-                group.silence = Silence::resume(recorded, &group.plan.name, family.env().now_ms());
+                group.commit_waits = CommitWaits::resume(recorded, &group.plan.name, family.env().now_ms());
             }
         });
         Arc::new(Freshness {
@@ -120,14 +124,14 @@ impl Freshness {
             metrics,
             shared_polls,
             state: Mutex::new(state),
-            progress: broadcast::Sender::new(PROGRESS_MAX.max(2 * family.plan.groups.len())),
+            progress: broadcast::Sender::new(PROGRESS_CAPACITY_MIN.max(2 * family.plan.groups.len())),
             withheld: Mutex::new(None),
             is_dormant: AtomicBool::new(false),
             family,
         })
     }
 
-    /// Runs until it is dropped.
+    /// Measures until the future is dropped.
     pub async fn run(self: &Arc<Self>) {
         if measured_groups(&self.family.plan).next().is_some() {
             Box::pin(session::run(self)).await;
@@ -144,11 +148,11 @@ impl Freshness {
         self.progress.subscribe()
     }
 
-    /// Drops what has left the window, and returns the time.
+    /// Drops the records that have left the window, and returns the current time.
     fn expire(&self) -> i64 {
-        let (family, now_ms) = (&self.family, self.family.env().now_ms());
-        self.state.lock().expire(family.plan.freshness.window_ms, now_ms, |group, trace| {
-            self.metrics.observe(family.name(), group, trace, now_ms);
+        let now_ms = self.family.env().now_ms();
+        self.state.lock().expire(self.family.plan.freshness.window_ms, now_ms, |group, trace| {
+            self.metrics.observe(self.family.name(), group, trace, now_ms);
         });
         now_ms
     }
@@ -172,16 +176,16 @@ impl Freshness {
     pub fn probed_samples(&self, group: &str, since_ms: i64) -> Vec<ProbedSample> {
         let state = self.state.lock();
         let groups = state.groups.iter().filter(|known| known.plan.name == group && known.has_probe());
-        let (mut samples, mut previous) = (Vec::new(), None);
+        let mut samples = Vec::new();
+        let mut previous_total: Option<u64> = None;
         for sample in groups.flat_map(|group| &group.samples) {
             let sample = sample.lock();
-            if sample.records == 0 || sample.trace.last().by_ms().unwrap_or(sample.until_ms) < since_ms {
+            if sample.records == 0 || sample.end_ms() < since_ms {
                 continue;
             }
-            // The records that the probes do not select take their time too.
-            let records = previous
-                .replace(sample.position)
-                .map_or(sample.records, |previous| sample.position - previous);
+            // The group also spends time on the records that its probes do not select.
+            let records = previous_total.map_or(sample.records, |total| sample.cumulative_records - total);
+            previous_total = Some(sample.cumulative_records);
             samples.push(ProbedSample { records, trace: sample.trace.clone() });
         }
         samples
@@ -197,7 +201,7 @@ impl Freshness {
         let now_ms = self.family.env().now_ms();
         let mut state = self.state.lock();
         let Some(group) = state.groups.iter_mut().find(|known| known.plan.name == group.name) else { return };
-        group.excuse(outage_ms, now_ms);
+        group.attribute_to_drill(outage_ms, now_ms);
     }
 
     fn set_problem(&self, group: Option<&str>, stage: FreshnessStage, problem: Option<Problem>) {

@@ -1,4 +1,5 @@
-//! The report of a family's freshness, and its findings for the scorecard and the history.
+//! Operators need to see every late record, but the scorecard must not fail because of a drill or a move. This
+//! module derives both views from the state: the report, and the findings for the scorecard and the history.
 
 use std::sync::atomic::Ordering;
 
@@ -8,13 +9,14 @@ use towpath_plans::model::{GroupPlan, format_count, format_rounded};
 use towpath_plans::readiness::freshness::{Coverage, Tally, Timing, between, excuse_of_move};
 use towpath_plans::readiness::history::{Observation, Reading};
 use towpath_plans::readiness::{
-    Check, CheckScore, FreshnessStage, GroupFreshness, Measurement, Readiness, Shortfall,
+    Check, CheckScore, FreshnessStage, GroupFreshness, Measurement, Percentiles, Readiness, Shortfall,
 };
 
-use super::state::{RECENT_MS, State};
+use super::state::{Group, ONGOING, RECENT_MS, State};
 use super::{Freshness, measured_groups};
 
 const SIDES: [Side; 2] = [Side::Source, Side::Target];
+const WINDOW_FIGURE: &str = "window_ms";
 
 /// What the evidence may record of the current window.
 #[derive(Default)]
@@ -26,20 +28,17 @@ pub(crate) struct Findings {
     pub observations: Vec<Observation>,
 }
 
-/// The records of one group on one side.
 #[derive(Default)]
-struct Records {
+struct SideRecords {
     counted: Tally,
-    /// The records that a drill has delayed.
-    excused: Tally,
+    delayed_by_drill: Tally,
     /// Of both kinds, the records that have just arrived, or still wait.
     recent: Tally,
     /// The number of records that may still arrive within the budget.
     pending: u64,
 }
 
-/// The figures of one group on one side.
-struct Figures {
+struct SideFigures {
     reported: GroupFreshness,
     /// Without the records that a drill has delayed.
     scored: GroupFreshness,
@@ -50,13 +49,12 @@ struct Figures {
 }
 
 /// `pending`: the group's records, of which none has reached the last stage or exceeded the budget.
-fn why_without_samples(group: &GroupPlan, pending: u64) -> FreshnessProblem {
-    let (name, records, budget) =
-        (&group.name, format_count(pending, "sampled record"), format_rounded(group.freshness_budget_ms));
-    let probes = Vec::from_iter(
-        group.feature_store.iter().chain(&group.ranker).map(|probe| format!("probes.{probe}")),
-    )
-    .join(" and ");
+fn explain_missing_samples(group: &GroupPlan, pending: u64) -> FreshnessProblem {
+    let name = &group.name;
+    let records = format_count(pending, "sampled record");
+    let budget = format_rounded(group.freshness_budget_ms);
+    let probe_names = group.feature_store.iter().chain(&group.ranker);
+    let probes = Vec::from_iter(probe_names.map(|probe| format!("probes.{probe}"))).join(" and ");
     let (cause, fix) = match (pending, probes.is_empty()) {
         (0, true) => ("no new record of its topics has been sampled".to_owned(), "produce to the group's topics".to_owned()),
         (0, false) => (
@@ -76,13 +74,26 @@ fn why_without_samples(group: &GroupPlan, pending: u64) -> FreshnessProblem {
     }
 }
 
+impl Group {
+    fn coverage(&self, side: Side, window_ms: u64, failed_window_ms: Option<u64>, now_ms: i64) -> Coverage {
+        let since_ms = now_ms.saturating_sub_unsigned(window_ms);
+        let periods = &self.watched_periods[side as usize];
+        let ongoing = periods.last().filter(|period| period.end == ONGOING);
+        Coverage {
+            covered_ms: periods.iter().map(|it| between(it.start.max(since_ms), it.end.min(now_ms))).sum(),
+            watched_ms: ongoing.map_or(0, |period| between(period.start, now_ms)),
+            failed_window_ms,
+        }
+    }
+}
+
 impl State {
     /// All records up to the commit, including those that still wait.
-    fn committed_records(&self, index: usize, now_ms: i64) -> [Records; 2] {
+    fn committed_records(&self, index: usize, now_ms: i64) -> [SideRecords; 2] {
         let group = &self.groups[index];
-        let mut sides = SIDES.map(|side| Records {
+        let mut sides = SIDES.map(|side| SideRecords {
             counted: group.committed[side as usize].counted(),
-            excused: group.committed[side as usize].excused(),
+            delayed_by_drill: group.committed[side as usize].excused(),
             recent: group.recently_committed[side as usize].counted(),
             pending: 0,
         });
@@ -94,13 +105,13 @@ impl State {
                     side.pending += records;
                     return;
                 };
-                let tally =
-                    if group.is_delayed_by_hold(&timing) { &mut side.excused } else { &mut side.counted };
+                let is_delayed = group.is_delayed_by_hold(&timing);
+                let tally = if is_delayed { &mut side.delayed_by_drill } else { &mut side.counted };
                 tally.add(&timing, records, records);
                 side.recent.add(&timing, records, records);
             });
-            // Recent offsets are about to be reported or looked up.
-            for gap in partition.timeline.gaps(cursor.counted_to()..partition.overdue_end) {
+            // Offsets whose times are overdue count as unobserved. The times of later offsets are about to arrive.
+            for gap in partition.timeline.gaps(cursor.counted_to()..partition.previous_listed_end) {
                 let offsets = between(gap.start, gap.end);
                 let side = &mut sides[cursor.side() as usize];
                 side.counted.add(&Timing::unobserved(now_ms), offsets, 0);
@@ -110,24 +121,23 @@ impl State {
         sides
     }
 
-    fn sampled_records(&self, index: usize, now_ms: i64) -> [Records; 2] {
+    fn sampled_records(&self, index: usize, now_ms: i64) -> [SideRecords; 2] {
         let group = &self.groups[index];
-        let mut sides = [Records::default(), Records::default()];
+        let budget_ms = group.plan.freshness_budget_ms;
+        let mut sides = [SideRecords::default(), SideRecords::default()];
         for sample in &group.samples {
             let sample = sample.lock();
             let side = &mut sides[sample.trace.side as usize];
             let is_being_read = sample.has_task && !group.has_probe();
-            let (Some(timing), false) =
-                (sample.trace.timing(group.plan.freshness_budget_ms, now_ms), is_being_read)
-            else {
+            let timing = if is_being_read { None } else { sample.trace.timing(budget_ms, now_ms) };
+            let Some(timing) = timing else {
                 side.pending += 1;
                 continue;
             };
-            let is_excused = sample.is_delayed_by_drill || group.is_delayed_by_hold(&timing);
-            let tally = if is_excused { &mut side.excused } else { &mut side.counted };
+            let is_delayed = sample.is_delayed_by_drill || group.is_delayed_by_hold(&timing);
+            let tally = if is_delayed { &mut side.delayed_by_drill } else { &mut side.counted };
             tally.add(&timing, sample.records, 1);
-            let seen_ms = sample.trace.last().by_ms().unwrap_or(sample.until_ms);
-            if between(seen_ms, now_ms) <= RECENT_MS {
+            if between(sample.end_ms(), now_ms) <= RECENT_MS {
                 side.recent.add(&timing, sample.records, 1);
             }
         }
@@ -139,13 +149,11 @@ impl State {
     fn late_since_ms(&mut self, index: usize, recent: &Tally, now_ms: i64) -> Option<i64> {
         let group = &mut self.groups[index];
         let budget_ms = group.plan.freshness_budget_ms;
-        if recent
-            .total()
-            .is_some_and(|total| total.p99_ms <= budget_ms && !total.is_lower_bound(total.p99_ms))
-        {
+        let is_fresh = |total: Percentiles| total.p99_ms <= budget_ms && !total.is_lower_bound(total.p99_ms);
+        if recent.total().is_some_and(is_fresh) {
             group.fresh_until_ms = now_ms.saturating_sub_unsigned(RECENT_MS);
         }
-        let watched_ms = group.watched_ms.iter().flatten().map(|period| period.start).min()?;
+        let watched_ms = group.watched_periods.iter().flatten().map(|period| period.start).min()?;
         let due_ms = recent.first_late_event_ms()?.saturating_add_unsigned(budget_ms);
         Some(due_ms.max(group.fresh_until_ms).max(watched_ms))
     }
@@ -157,22 +165,21 @@ impl Freshness {
         self.family.ledger.with_measurements(|recorded| {
             let measurement = &recorded.get(Check::Freshness, group, Some(side))?.measurement;
             let has_failed = CheckScore::of(&self.family.plan, measurement).result == Readiness::Fail;
-            has_failed.then(|| measurement.figures.get("window_ms").copied().unwrap_or(0))
+            has_failed.then(|| measurement.figures.get(WINDOW_FIGURE).copied().unwrap_or(0))
         })
     }
 
     /// One entry for each side on which the group consumes or has records.
-    fn figures(&self, index: usize, plan: &GroupPlan, now_ms: i64) -> Vec<Figures> {
+    fn figures(&self, index: usize, plan: &GroupPlan, now_ms: i64) -> Vec<SideFigures> {
         let options = &self.family.plan.freshness;
         let current = self.family.side_of(&plan.name, 0);
-        let highest = self.state.lock().partitions.keys().map(|id| id.partition).max().unwrap_or(0);
+        let highest = self.state.lock().highest_partition();
         // After a partial cutover, the group consumes on both sides.
         let consumes =
             SIDES.map(|side| self.family.consumes_on(&plan.name, side, 0..=highest).contains(&true));
         let failed_window_ms = SIDES.map(|side| self.failed_window_ms(&plan.name, side));
-        let since_ms = now_ms.saturating_sub_unsigned(options.window_ms);
         let mut state = self.state.lock();
-        state.excuse_hold(index, now_ms);
+        state.attribute_to_hold(index, now_ms);
         let group = &state.groups[index];
         let committed = state.committed_records(index, now_ms);
         let sampled = group.is_sampled.then(|| state.sampled_records(index, now_ms));
@@ -180,24 +187,16 @@ impl Freshness {
         for side in SIDES {
             let records = &sampled.as_ref().unwrap_or(&committed)[side as usize];
             let mut all = records.counted.clone();
-            all.merge(&records.excused);
+            all.merge(&records.delayed_by_drill);
             let has_left = side != current && !consumes[side as usize];
             if has_left && all.records() == 0 {
                 continue;
             }
-            let periods = &group.watched_ms[side as usize];
-            let open = periods.last().filter(|period| period.end == i64::MAX);
-            let coverage = Coverage {
-                covered_ms: periods
-                    .iter()
-                    .map(|it| between(it.start.max(since_ms), it.end.min(now_ms)))
-                    .sum(),
-                watched_ms: open.map_or(0, |period| between(period.start, now_ms)),
-                failed_window_ms: failed_window_ms[side as usize],
-            };
-            let mirror = state.mirrored.counted().stages().pop().filter(|_| side == state.origin);
-            let commit = committed[side as usize].counted.total().filter(|_| group.has_probe());
-            let of = |tally: &Tally| {
+            let coverage = group.coverage(side, options.window_ms, failed_window_ms[side as usize], now_ms);
+            // A group on the origin does not wait for the mirror, so that stage is shown as a parallel one.
+            let mirror = if side == state.origin { state.mirrored.counted().stages().pop() } else { None };
+            let commit = if group.has_probe() { committed[side as usize].counted.total() } else { None };
+            let summarize = |tally: &Tally| {
                 let mut freshness =
                     GroupFreshness::of(&plan.name, side, plan.freshness_budget_ms, tally, coverage, options);
                 freshness.has_left = has_left;
@@ -215,9 +214,9 @@ impl Freshness {
                 }
                 freshness
             };
-            figures.push(Figures {
-                reported: of(&all),
-                scored: of(&records.counted),
+            figures.push(SideFigures {
+                reported: summarize(&all),
+                scored: summarize(&records.counted),
                 recent: records.recent.clone(),
                 pending: records.pending,
                 is_current: side == current,
@@ -237,16 +236,18 @@ impl Freshness {
     }
 
     pub fn report(&self) -> FamilyFreshness {
-        let (plan, now_ms) = (&self.family.plan, self.expire());
+        let plan = &self.family.plan;
+        let now_ms = self.expire();
         let problems = self.problems();
-        let (mut groups, mut waiting) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut waiting = Vec::new();
         for (index, group) in measured_groups(plan).enumerate() {
             let figures = self.figures(index, group, now_ms);
             if figures.iter().all(|side| side.reported.records == 0) && problem_of(&problems, group).is_none()
             {
-                waiting.push(why_without_samples(group, figures.iter().map(|side| side.pending).sum()));
+                waiting.push(explain_missing_samples(group, figures.iter().map(|side| side.pending).sum()));
             }
-            for Figures { reported, .. } in figures {
+            for SideFigures { reported, .. } in figures {
                 groups.push(if group.is_budget_undecided { reported.without_budget() } else { reported });
             }
         }
@@ -262,8 +263,8 @@ impl Freshness {
     }
 
     fn is_idle(&self, problems: &[FreshnessProblem], now_ms: i64) -> bool {
-        let arrived_ms = self.state.lock().arrived_ms;
-        arrived_ms.is_none_or(|at_ms| between(at_ms, now_ms) > self.family.plan.freshness.window_ms)
+        let last_record_ms = self.state.lock().last_record_ms;
+        last_record_ms.is_none_or(|at_ms| between(at_ms, now_ms) > self.family.plan.freshness.window_ms)
             && problems.iter().all(|problem| problem.group.is_some())
     }
 
@@ -287,35 +288,26 @@ impl Freshness {
             }
             return findings;
         }
-        // This is read first, because a drill sets its late records aside only just before it ends.
+        // This is read first, because a drill marks its late records only just before it ends.
         let has_drill = self.withheld.lock().is_some();
         let now_ms = self.expire();
         let problems = self.problems();
         let is_idle = self.is_idle(&problems, now_ms);
         for (index, group) in measured_groups(&family.plan).enumerate() {
             let sides = self.figures(index, group, now_ms);
-            let mut excuse = excuse_of_move(sides.iter().map(|side| &side.scored));
-            if has_drill && excuse.is_none() {
-                for side in sides.iter().filter(|side| side.scored.is_late()) {
-                    self.withhold(side);
-                }
-                excuse = Some(Shortfall::unknown(
-                    "a drill is delaying the records",
-                    "wait until the drill has ended",
-                ));
-            }
+            let exemption = self.exempt_late_records(&sides, has_drill);
             for side in &sides {
                 let problem = if side.is_current { problem_of(&problems, group) } else { None };
-                findings.measurements.extend(self.measurement(side, problem, excuse.as_ref()));
+                findings.measurements.extend(self.measurement(side, problem, exemption.as_ref()));
                 if side.is_current {
                     let reading = side.reported.reading(&side.recent, is_idle, problem.is_some());
                     let late_since_ms = self.state.lock().late_since_ms(index, &side.recent, now_ms);
-                    let is_drilled =
+                    let may_be_drill =
                         has_drill && self.failed_window_ms(&group.name, side.reported.side).is_none();
                     let window_from_ms = now_ms.saturating_sub_unsigned(family.plan.freshness.window_ms);
                     findings.observations.push(Observation {
                         late_since_ms: late_since_ms.map(|since_ms| since_ms.max(window_from_ms)),
-                        is_in_drill: is_drilled || (side.reported.is_late() && !side.scored.is_late()),
+                        is_in_drill: may_be_drill || (side.reported.is_late() && !side.scored.is_late()),
                         ..observation(group, side.reported.side, reading)
                     });
                 }
@@ -324,8 +316,20 @@ impl Freshness {
         findings
     }
 
+    /// Returns why a group's late records are not a failure yet: a recent move, or a drill.
+    fn exempt_late_records(&self, sides: &[SideFigures], has_drill: bool) -> Option<Shortfall> {
+        let recent_move = excuse_of_move(sides.iter().map(|side| &side.scored));
+        if recent_move.is_some() || !has_drill {
+            return recent_move;
+        }
+        for side in sides.iter().filter(|side| side.scored.is_late()) {
+            self.withhold(side);
+        }
+        Some(Shortfall::unknown("a drill is delaying the records", "wait until the drill has ended"))
+    }
+
     /// Keeps the worst failure during a drill, because its records may leave the window before the drill ends.
-    fn withhold(&self, figures: &Figures) {
+    fn withhold(&self, figures: &SideFigures) {
         let Some(failure) = self.measurement(figures, None, None) else { return };
         let mut withheld = self.withheld.lock();
         let Some(withheld) = withheld.as_mut() else { return };
@@ -335,17 +339,18 @@ impl Freshness {
         }
     }
 
-    /// `excuse` says why late records are no failure yet. Only another failure, or a pass over a whole window,
+    /// `exemption` says why late records are not a failure yet. Only another failure, or a pass over a whole window,
     /// replaces a failure.
     fn measurement(
         &self,
-        figures: &Figures,
+        figures: &SideFigures,
         problem: Option<&FreshnessProblem>,
-        excuse: Option<&Shortfall>,
+        exemption: Option<&Shortfall>,
     ) -> Option<Measurement> {
-        let Figures { reported, scored, .. } = figures;
-        let (group, side) = (scored.group.as_str(), scored.side);
-        let has_failed = scored.is_late() && excuse.is_none();
+        let SideFigures { reported, scored, .. } = figures;
+        let group = scored.group.as_str();
+        let side = scored.side;
+        let has_failed = scored.is_late() && exemption.is_none();
         // A window that empties after a move must neither replace that side's result, nor make that result newer
         // than a failure on the side where the group consumes now.
         if scored.has_left && !has_failed {
@@ -355,9 +360,11 @@ impl Freshness {
             |observed: &str| Measurement::new(Check::Freshness, Some(side), observed).about(group);
         let shortfall = problem.map(|problem| Shortfall::unknown(&problem.message, &problem.fix));
         let measurement = match scored.measurement() {
-            Some(_) if scored.is_late() && !has_failed => without_figure("delayed").lacking(excuse.cloned()),
+            Some(_) if scored.is_late() && !has_failed => {
+                without_figure("delayed").lacking(exemption.cloned())
+            }
             Some(measurement) => {
-                measurement.with_figures([("window_ms", self.family.plan.freshness.window_ms)])
+                measurement.with_figures([(WINDOW_FIGURE, self.family.plan.freshness.window_ms)])
             }
             None if shortfall.is_none() => return None,
             None => without_figure("not observed"),

@@ -1,8 +1,9 @@
-//! Observes a family while it has traffic. In between, the mirror reports the next record, so an idle family
-//! has no connections and sends no requests.
+//! An estate can have many families, so polling all of them all the time would load the brokers. A session
+//! polls a family only while it has traffic. An idle family has no connections and sends no requests, because
+//! the mirror reports its next record.
 //!
 //! A session also continues without traffic: while records wait for a stopped group, while the mirror is paused,
-//! and after the completion. Such quiet sessions batch their polls, and give up their connections.
+//! and after completion. Such a session is *quiet*: it batches its polls, and lends its connections to others.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,37 +17,42 @@ use towpath_plans::readiness::freshness::between;
 use towpath_wire::client::Urgency;
 
 use super::clients::Clients;
-use super::{Freshness, follow};
+use super::{Freshness, probing};
 use crate::link::Link;
 
 /// How often an idle family checks that its mirror would still report a record.
-const IDLE_CHECK: Duration = Duration::from_secs(15);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// After this time without a record, a session is quiet. It ends if nothing waits.
-const LINGER_MS: u64 = 30_000;
+const QUIET_AFTER_MS: u64 = 30_000;
 /// A mirror that lags by more reports its records too late.
 const MIRROR_LAG_MS_MAX: i64 = 1_000;
-/// A pause is this part of the time since the last record, within its limits.
-const PAUSE_PART: u64 = 10;
+/// The pause between two requests is the time since the last record divided by this, within its limits.
+const PAUSE_DIVISOR: u64 = 10;
 const PAUSE_MS_MAX: u64 = 30_000;
+const UNMIRRORED_POLLS_PER_BUDGET: u64 = 5;
 /// In a larger estate, completed families without records poll less often. Their next records may then count as
 /// unobserved.
 const FAMILIES_AT_FULL_RATE: usize = 100;
-const COLLECT_MS_MIN: u64 = 20;
+/// The pause between two reads of the mirror's batches grows by a millisecond for every `PARTITIONS_PER_MS`.
+const ARRIVALS_PAUSE_MS_MIN: u64 = 20;
+const PARTITIONS_PER_MS: u64 = 50;
 /// Failed requests are repeated quickly for this time after the last record, because the records that wait in
 /// their producers can be observed only right after the outage.
 const QUICK_RETRIES_MS: u64 = 120_000;
 const QUICK_RETRY_MS: u64 = 100;
 const SLOW_RETRY_MS: u64 = 5_000;
-/// The shortest time between two updates of the gauges.
+/// The limits of the shortest time between two updates of the gauges.
 const PUBLISH_MS_MIN: u64 = 1_000;
 const PUBLISH_MS_MAX: u64 = 5_000;
+/// The due time of a request that follows no earlier one, and so cannot be late.
+const NEVER_DUE: i64 = i64::MAX;
 
 /// Its connections close when it is dropped.
 pub(super) struct Session {
     pub freshness: Arc<Freshness>,
-    /// Only for committed offsets: a connection's later requests wait behind a fetch.
+    /// Only for OffsetFetch, because the later requests of a connection wait behind a Fetch.
     pub polling: Clients,
-    /// For the polls that are repeated while another one is unanswered.
+    /// For the polls that are repeated while an earlier poll has no response.
     pub retrying: Clients,
     pub reading: Arc<Clients>,
     /// When the measurement began, or last found a record or a commit.
@@ -54,32 +60,22 @@ pub(super) struct Session {
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// Runs until it is dropped.
+/// Alternates between idle times and sessions until the future is dropped.
 pub(super) async fn run(freshness: &Arc<Freshness>) {
-    let env = freshness.family.env();
-    // The groups may have a backlog from before the start. The link's own connections show that.
+    // The groups may have a backlog from before the start. This check borrows the link's connections.
     let mut is_idle = match freshness.link() {
         Some(link) => {
-            let session = Session::new(freshness, Clients::of_link(&link), Clients::of_link(&link));
+            let session = Session::new(freshness, Clients::from_link(&link), Clients::from_link(&link));
             drop(link);
-            Box::pin(session.survey()).await
+            Box::pin(session.check_if_idle()).await
         }
         None => false,
     };
-    let mut active_ms = env.now_ms();
+    let mut active_ms = freshness.family.env().now_ms();
     loop {
-        while is_idle {
-            if !freshness.is_dormant.load(Ordering::Relaxed) {
-                freshness.is_dormant.store(freshness.publish(), Ordering::Relaxed);
-            }
-            let Some(arrivals) = freshness.link().map(|link| link.mirror.arrivals.clone()) else { break };
-            let _ = tokio::time::timeout(IDLE_CHECK, arrivals.arrived()).await;
-            let has_records = freshness.collect() || arrivals.has_open_transaction(freshness.family.origin());
+        if is_idle && let Some(record_ms) = wait_while_idle(freshness).await {
             // An outage or an overload delays all mirrors at once. Only a record justifies frequent polls.
-            if has_records {
-                active_ms = env.now_ms();
-            }
-            is_idle = !has_records && freshness.check_mirror() && !freshness.state.lock().is_waiting();
+            active_ms = record_ms;
         }
         freshness.is_dormant.store(false, Ordering::Relaxed);
         let session = Session::new(freshness, Clients::default(), Clients::default());
@@ -90,25 +86,44 @@ pub(super) async fn run(freshness: &Arc<Freshness>) {
     }
 }
 
+/// Waits until the family needs a session. Returns the current time if the reason is a new record.
+async fn wait_while_idle(freshness: &Freshness) -> Option<i64> {
+    loop {
+        if !freshness.is_dormant.load(Ordering::Relaxed) {
+            freshness.is_dormant.store(freshness.publish(), Ordering::Relaxed);
+        }
+        let arrivals = freshness.link().map(|link| link.mirror.arrivals.clone())?;
+        let _ = tokio::time::timeout(IDLE_CHECK_INTERVAL, arrivals.arrived()).await;
+        if freshness.take_arrivals() || arrivals.has_open_transaction(freshness.family.origin()) {
+            return Some(freshness.family.env().now_ms());
+        }
+        if !freshness.can_stop_polling() {
+            return None;
+        }
+    }
+}
+
 impl Freshness {
     /// `None` after completion, and while the link starts.
     pub(super) fn link(&self) -> Option<Arc<Link>> {
         Some(self.family.families.find(self.family.name())?.link.clone())
     }
 
-    /// Takes in the batches that the mirror has fetched. Returns whether any may be new.
-    pub(super) fn collect(&self) -> bool {
-        let (link, origin) = (self.link(), self.family.origin());
+    /// Records the batches that the mirror has fetched. Returns whether any record may be new.
+    pub(super) fn take_arrivals(&self) -> bool {
+        let link = self.link();
+        let origin = self.family.origin();
         let mut state = self.state.lock();
-        state.turn(origin, link.as_deref());
+        state.switch_origin(origin, link.as_deref());
         let mut has_records = false;
         for (id, spans) in link.map(|link| link.mirror.arrivals.take(origin)).unwrap_or_default() {
-            has_records |= state.add(&id, &spans, self.family.env()) || !state.partitions.contains_key(&id);
+            has_records |=
+                state.add_spans(&id, &spans, self.family.env()) || !state.partitions.contains_key(&id);
         }
         has_records
     }
 
-    /// Whether the mirror fetches every partition's records as they arrive.
+    /// Updates and returns whether the mirror fetches every partition's records as they arrive.
     pub(super) fn check_mirror(&self) -> bool {
         let now_ms = self.family.env().now_ms();
         let is_current = self.link().is_some_and(|link| {
@@ -120,6 +135,10 @@ impl Freshness {
         });
         self.state.lock().is_mirror_current = is_current;
         is_current
+    }
+
+    fn can_stop_polling(&self) -> bool {
+        self.check_mirror() && !self.state.lock().is_waiting()
     }
 }
 
@@ -135,14 +154,14 @@ impl Session {
         }
     }
 
-    /// Finds the ends and the committed offsets. Returns whether the family is known to be idle.
-    async fn survey(&self) -> bool {
-        self.freshness.collect();
-        if self.list_ends(&mut None, i64::MAX).await.is_err() {
+    /// Requests the end offsets and the committed offsets once. Returns `false` if a request fails.
+    async fn check_if_idle(&self) -> bool {
+        self.freshness.take_arrivals();
+        if self.list_ends(&mut None, NEVER_DUE).await.is_err() {
             return false;
         }
         for side in [Side::Source, Side::Target] {
-            if self.poll_commits(side, i64::MAX).await.is_err() {
+            if self.poll_commits(side, NEVER_DUE).await.is_err() {
                 return false;
             }
         }
@@ -154,10 +173,10 @@ impl Session {
     async fn run(&self) {
         let observing = async {
             tokio::join!(
-                self.keep_collecting(),
-                Box::pin(self.keep_listing()),
-                Box::pin(self.keep_polling(Side::Source)),
-                Box::pin(self.keep_polling(Side::Target)),
+                self.keep_taking_arrivals(),
+                Box::pin(self.keep_listing_ends()),
+                Box::pin(self.keep_polling_commits(Side::Source)),
+                Box::pin(self.keep_polling_commits(Side::Target)),
             )
         };
         tokio::select! {
@@ -175,7 +194,7 @@ impl Session {
     }
 
     fn is_quiet(&self) -> bool {
-        between(*self.active_ms.borrow(), self.now_ms()) >= LINGER_MS
+        between(*self.active_ms.borrow(), self.now_ms()) >= QUIET_AFTER_MS
     }
 
     pub fn urgency(&self) -> Urgency {
@@ -188,22 +207,22 @@ impl Session {
         let quiet_ms = between(*self.active_ms.borrow(), self.now_ms());
         let is_mirror_current = self.freshness.state.lock().is_mirror_current;
         let max_ms = if is_mirror_current { PAUSE_MS_MAX } else { self.unmirrored_pause_ms_max() };
-        (quiet_ms / PAUSE_PART).min(max_ms).min(PAUSE_MS_MAX).max(min_ms)
+        (quiet_ms / PAUSE_DIVISOR).min(max_ms).min(PAUSE_MS_MAX).max(min_ms)
     }
 
     /// Without the mirror, only the next request finds the next record.
     fn unmirrored_pause_ms_max(&self) -> u64 {
         let family = &self.freshness.family;
-        let pause_ms = self.freshness.budget_ms_min / 5;
-        let stretch = family.journal.with(|recorded| {
+        let pause_ms = self.freshness.budget_ms_min / UNMIRRORED_POLLS_PER_BUDGET;
+        let slowdown = family.journal.with(|recorded| {
             let is_completed = recorded.families.get(family.name()).is_some_and(|record| record.is_over());
             if is_completed { recorded.families.len().div_ceil(FAMILIES_AT_FULL_RATE) } else { 1 }
         });
-        if self.is_quiet() { pause_ms.saturating_mul(stretch as u64) } else { pause_ms }
+        if self.is_quiet() { pause_ms.saturating_mul(slowdown as u64) } else { pause_ms }
     }
 
     /// Waits for `min_ms`, and then until a new record arrives or at most `pause_ms` have passed in all.
-    pub async fn rest(&self, min_ms: u64, pause_ms: u64) {
+    pub async fn pause(&self, min_ms: u64, pause_ms: u64) {
         let env = self.freshness.family.env();
         let mut active = self.active_ms.subscribe();
         let began = env.elapsed();
@@ -222,50 +241,51 @@ impl Session {
     }
 
     pub fn has_recent_records(&self) -> bool {
-        let arrived_ms = self.freshness.state.lock().arrived_ms;
-        arrived_ms.is_some_and(|at_ms| between(at_ms, self.now_ms()) < QUICK_RETRIES_MS)
+        let last_record_ms = self.freshness.state.lock().last_record_ms;
+        last_record_ms.is_some_and(|at_ms| between(at_ms, self.now_ms()) < QUICK_RETRIES_MS)
     }
 
-    pub async fn rest_after_failure(&self) {
-        let is_recent = self.has_recent_records();
-        self.rest(QUICK_RETRY_MS, if is_recent { QUICK_RETRY_MS } else { SLOW_RETRY_MS }).await;
+    pub async fn pause_after_failure(&self) {
+        let pause_ms = if self.has_recent_records() { QUICK_RETRY_MS } else { SLOW_RETRY_MS };
+        self.pause(QUICK_RETRY_MS, pause_ms).await;
     }
 
-    /// Starts a task for each new sample that needs its record.
-    pub fn follow_samples(&self) {
-        let unread = std::mem::take(&mut self.freshness.state.lock().unread);
+    /// Starts a task for each new sample that needs its record, and propagates the panics of earlier tasks.
+    pub fn spawn_sample_tasks(&self) {
+        let fetches = std::mem::take(&mut self.freshness.state.lock().pending_fetches);
         let mut tasks = self.tasks.lock();
         while let Some(ended) = tasks.try_join_next() {
             if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
                 std::panic::resume_unwind(panic);
             }
         }
-        for record in unread {
-            tasks.spawn(follow::run(self.freshness.clone(), self.reading.clone(), record));
+        for fetch in fetches {
+            tasks.spawn(probing::run(self.freshness.clone(), self.reading.clone(), fetch));
         }
     }
 
-    async fn keep_collecting(&self) {
+    async fn keep_taking_arrivals(&self) {
         let freshness = &self.freshness;
         loop {
-            if freshness.collect() {
+            if freshness.take_arrivals() {
                 self.mark_active();
             }
-            self.follow_samples();
+            self.spawn_sample_tasks();
             let link = freshness.link();
-            let (is_behind, partitions) = {
+            let (is_behind, partition_count) = {
                 let mut state = freshness.state.lock();
-                (state.follow_mirror(link.as_deref(), self.now_ms()), state.partitions.len() as u64)
+                let is_behind = state.record_mirror_progress(link.as_deref(), self.now_ms());
+                (is_behind, state.partitions.len() as u64)
             };
-            let min_ms = COLLECT_MS_MIN + partitions / 50;
+            let min_ms = ARRIVALS_PAUSE_MS_MIN + partition_count / PARTITIONS_PER_MS;
             let pause_ms = self.pause_ms(if is_behind { min_ms } else { PUBLISH_MS_MIN });
             let Some(arrivals) = link.map(|link| link.mirror.arrivals.clone()) else {
-                self.rest(min_ms, pause_ms).await;
+                self.pause(min_ms, pause_ms).await;
                 continue;
             };
             freshness.family.env().sleep(Duration::from_millis(min_ms)).await;
-            let left = Duration::from_millis(pause_ms.saturating_sub(min_ms));
-            let _ = tokio::time::timeout(left, arrivals.arrived()).await;
+            let remaining = Duration::from_millis(pause_ms.saturating_sub(min_ms));
+            let _ = tokio::time::timeout(remaining, arrivals.arrived()).await;
         }
     }
 
@@ -273,15 +293,15 @@ impl Session {
         let freshness = &self.freshness;
         let min_ms = freshness.family.plan.freshness.interval_ms.clamp(PUBLISH_MS_MIN, PUBLISH_MS_MAX);
         loop {
-            self.rest(min_ms, self.pause_ms(min_ms)).await;
+            self.pause(min_ms, self.pause_ms(min_ms)).await;
             freshness.publish();
             let is_quiet = self.is_quiet();
             for clients in [&self.polling, &self.retrying, &self.reading] {
                 clients.lend_connections(is_quiet);
             }
-            self.follow_samples();
+            self.spawn_sample_tasks();
             let has_tasks = !self.tasks.lock().is_empty();
-            if is_quiet && !has_tasks && freshness.check_mirror() && !freshness.state.lock().is_waiting() {
+            if is_quiet && !has_tasks && freshness.can_stop_polling() {
                 return;
             }
         }

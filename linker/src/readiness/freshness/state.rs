@@ -1,4 +1,5 @@
-//! What the service knows about a family's records and its groups' commits. Nothing here sends a request.
+//! Record timestamps, commits and probe results arrive separately and in any order. This state keeps them for one
+//! family until they can be matched, and for the length of the window. Nothing here sends a request.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -14,20 +15,20 @@ use towpath_plans::readiness::freshness::{
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::TopicPartition;
 
-use super::holds::DrillHold;
+use super::drill_holds::DrillHold;
 use super::measured_groups;
-use super::sampler::Sampler;
-use super::silence::Silence;
+use super::sampler::GroupSampler;
+use super::stalled_groups::CommitWaits;
 use crate::link::Link;
 
-/// The spans that a family keeps, which its partitions share within the limits that follow.
+/// A span is a range of offsets with their times. A family's partitions share this many, within the limits below.
 const SPANS_MAX: usize = 100_000;
 const PARTITION_SPANS_MIN: usize = 32;
 const PARTITION_SPANS_MAX: usize = 1_024;
-/// The samples that are kept per group, whatever the window is.
+/// The samples that are kept per group, regardless of the window.
 const SAMPLES_MAX: usize = 10_000;
-/// A further sample of a group counts as unobserved while this many are followed.
-const FOLLOWED_MAX: usize = 1_000;
+/// A further sample of a group counts as unobserved while this many are open.
+const OPEN_SAMPLES_MAX: usize = 1_000;
 /// The groups whose result needs no samples take turns, so that the cost does not grow with their number.
 const GROUPS_PER_SAMPLE: usize = 4;
 /// The service waits for a sample for this many budgets, and at least for `WAIT_MS_MIN`. A probe waits longer
@@ -36,32 +37,34 @@ const BUDGETS_TO_WAIT: u64 = 3;
 const WAIT_MS_MIN: u64 = 10_000;
 /// The history sees the records that have arrived within this time, which covers the time between its observations.
 pub(super) const RECENT_MS: u64 = 6_000;
+/// The `hidden_ms` of a record that may be older than its timestamp by any amount. It never counts as fresh.
+pub(super) const UNKNOWN_AGE_MS: u64 = u32::MAX as u64;
+/// The end of a period that has not ended.
+pub(super) const ONGOING: i64 = i64::MAX;
 
 pub(super) struct State {
-    /// The side whose offsets `partitions` has.
+    /// The side that producers write to. All offsets in `partitions` are those of this side.
     pub origin: Side,
     pub partitions: BTreeMap<TopicPartition, Partition>,
     /// In the order of [`measured_groups`].
     pub groups: Vec<Group>,
-    /// The way of all records to the other side.
+    /// The times of all records until the other side has acknowledged them.
     pub mirrored: Window,
     /// By group and stage; without a group, all groups are affected.
     pub problems: BTreeMap<(Option<String>, FreshnessStage), Problem>,
-    /// The samples whose record has yet to be read.
-    pub unread: Vec<Unread>,
-    /// When the last new record was found.
-    pub arrived_ms: Option<i64>,
+    pub pending_fetches: Vec<PendingFetch>,
+    pub last_record_ms: Option<i64>,
     /// Whether the mirror fetches every partition's records as they arrive.
     pub is_mirror_current: bool,
-    /// The end of the last time in which the groups went on and the service could not see them.
-    pub blind_until_ms: i64,
+    /// The end of the last interruption in which the groups continued, but the service could not observe them.
+    pub unobserved_until_ms: i64,
     /// The end of the last outage that stopped the groups too.
-    pub stalled_until_ms: i64,
-    /// The latest successful poll of the commits.
-    pub polled_ms: i64,
-    /// For the groups whose result needs no samples.
+    pub outage_until_ms: i64,
+    /// The latest successful poll of committed offsets.
+    pub last_poll_ms: i64,
+    /// Chooses the samples of the groups whose result needs none. Those groups receive them in rotation.
     stride: Stride,
-    turn: usize,
+    rotation: usize,
 }
 
 pub(super) struct Partition {
@@ -71,15 +74,15 @@ pub(super) struct Partition {
     /// The last stable offset in the latest listing, and the time of that listing.
     pub listed_end: i64,
     pub listed_ms: i64,
-    /// The same offset in the listing before. The times of earlier records should be known by now.
-    pub overdue_end: i64,
+    /// The last stable offset in the previous listing. The times of earlier records should be known by now.
+    pub previous_listed_end: i64,
     /// Since when an open transaction has kept the last stable offset where it is.
     pub unstable_since_ms: Option<i64>,
-    pub after_interruption: Option<Interrupted>,
+    pub interruption: Option<Interruption>,
 }
 
 /// The offsets that a listing has found at the end of an interruption.
-pub(super) struct Interrupted {
+pub(super) struct Interruption {
     pub offsets: Range<i64>,
     /// From the previous listing to that one.
     pub during_ms: Range<i64>,
@@ -87,86 +90,88 @@ pub(super) struct Interrupted {
 
 pub(super) struct Group {
     pub plan: GroupPlan,
-    /// Whether the total comes from samples, because it needs a probe or a field of the records.
+    /// Whether the result comes from samples, because the group needs a probe or a field of the records.
     pub is_sampled: bool,
     /// Where the group consumes its first partition.
     pub side: Side,
     /// The family's topics that the group has committed offsets for; `None` before the first poll.
     pub topics: Option<BTreeSet<String>>,
-    /// By side: the way of all records to the commit.
+    /// By side: the times of all records until their commit.
     pub committed: [Window; 2],
     /// The same for the last [`RECENT_MS`].
     pub recently_committed: [Window; 2],
     /// The last time at which the history found recent records, and none of them late.
     pub fresh_until_ms: i64,
-    pub sampler: Sampler,
-    pub silence: Silence,
+    pub sampler: GroupSampler,
+    pub commit_waits: CommitWaits,
     /// Whether a drill holds the group, or watches it drain that backlog.
     pub is_held: bool,
-    /// By side: when the service has watched the group there. The current period ends at `i64::MAX`.
-    pub watched_ms: [Vec<Range<i64>>; 2],
+    /// By side: when the service has watched the group there. The current period ends at [`ONGOING`].
+    pub watched_periods: [Vec<Range<i64>>; 2],
     /// Oldest first.
     pub samples: VecDeque<SharedSample>,
     /// The samples for which some stage still waits.
-    pub followed: Vec<SharedSample>,
+    pub open_samples: Vec<SharedSample>,
     pub hold: Option<DrillHold>,
 }
 
-/// Its lock is never held while that of the state is taken.
+/// Lock order: never lock the [`State`] while a sample is locked.
 pub(super) type SharedSample = Arc<Mutex<Sample>>;
 
 pub(super) struct Sample {
     pub id: TopicPartition,
     pub offset: i64,
-    /// The number of records that it stands for; zero if the group's probes do not select it.
+    /// The number of records that the sample represents; zero if the group's probes do not select it.
     pub records: u64,
-    /// The records that this sample and the group's earlier ones stand for, whether or not its probes select them.
-    pub position: u64,
+    /// The records that the group's samples up to this one represent, whether or not its probes select them.
+    pub cumulative_records: u64,
     pub trace: Trace,
-    /// When the service stops waiting for it.
-    pub until_ms: i64,
-    /// Whether a task reads or probes it.
+    pub deadline_ms: i64,
+    /// Whether a task is fetching or probing the record.
     pub has_task: bool,
-    /// Whether a poll of the commits has succeeded since the record was found.
-    pub is_confirmed: bool,
-    /// A histogram has no weights, so it gets only some of the denser samples.
-    pub is_in_metrics: bool,
+    /// Whether a poll of committed offsets has succeeded since the record was found.
+    pub has_seen_poll: bool,
+    /// Old records are sampled more densely. A histogram has no weights, so it gets only some of their samples.
+    pub is_in_histograms: bool,
     /// Whether the record was late only during a hold, or a recovery drill that passed.
     pub is_delayed_by_drill: bool,
 }
 
-/// A record that was chosen just now.
 #[derive(Clone, Copy)]
-struct Found<'a> {
+struct ChosenRecord<'a> {
     origin: Side,
     id: &'a TopicPartition,
     span: &'a Span,
     choice: Choice,
-    is_in_metrics: bool,
+    is_in_histograms: bool,
     now_ms: i64,
 }
 
-/// A chosen record, and its sample.
-pub(super) struct Unread {
+pub(super) struct PendingFetch {
     pub origin: Side,
     pub id: TopicPartition,
     pub offset: i64,
-    /// The index of the group.
-    pub group: usize,
+    pub group_index: usize,
     pub sample: SharedSample,
+}
+
+impl Sample {
+    /// When the record passed its last stage, or else when the service stops waiting for that.
+    pub fn end_ms(&self) -> i64 {
+        self.trace.last().by_ms().unwrap_or(self.deadline_ms)
+    }
 }
 
 impl Partition {
     pub fn new(origin: Side, end: i64, listed_ms: i64) -> Partition {
-        let timeline = Timeline::new(origin, end);
         Partition {
-            timeline,
+            timeline: Timeline::new(origin, end),
             cursors: BTreeMap::new(),
             listed_end: end,
             listed_ms,
-            overdue_end: end,
+            previous_listed_end: end,
             unstable_since_ms: None,
-            after_interruption: None,
+            interruption: None,
         }
     }
 
@@ -188,28 +193,27 @@ impl Group {
         self.plan.feature_store.is_some() || self.plan.ranker.is_some()
     }
 
-    /// Takes in whether the group consumes on `side` now.
-    pub fn watch(&mut self, side: Side, is_there: bool, now_ms: i64) {
-        let periods = &mut self.watched_ms[side as usize];
-        let is_open = periods.last().is_some_and(|period| period.end == i64::MAX);
-        if is_there && !is_open {
-            periods.push(now_ms..i64::MAX);
-        } else if !is_there
-            && is_open
-            && let Some(period) = periods.last_mut()
-        {
+    pub fn start_watching(&mut self, side: Side, now_ms: i64) {
+        let periods = &mut self.watched_periods[side as usize];
+        if periods.last().is_none_or(|period| period.end != ONGOING) {
+            periods.push(now_ms..ONGOING);
+        }
+    }
+
+    pub fn stop_watching(&mut self, side: Side, now_ms: i64) {
+        let periods = &mut self.watched_periods[side as usize];
+        if let Some(period) = periods.last_mut().filter(|period| period.end == ONGOING) {
             period.end = now_ms;
         }
     }
 
-    /// Adds a sample that stands for `records`. Returns it unless too many samples are followed.
-    fn sample(&mut self, found: &Found<'_>, records: u64) -> Option<SharedSample> {
-        let Found { origin, id, span, choice, is_in_metrics, now_ms } = *found;
+    /// Adds a sample that represents `records`. Returns the sample, unless too many are open.
+    fn add_sample(&mut self, chosen: &ChosenRecord<'_>, records: u64) -> Option<SharedSample> {
+        let ChosenRecord { origin, id, span, choice, is_in_histograms, now_ms } = *chosen;
         let event_ms = span.event_ms(choice.offset);
-        let stage = |exists: bool| {
-            if exists { Milestone::After(event_ms.min(span.readable_ms)) } else { Milestone::Absent }
-        };
-        let is_followed = self.followed.len() < FOLLOWED_MAX;
+        let waiting = Milestone::After(event_ms.min(span.readable_ms));
+        let waiting_if = |has_stage: bool| if has_stage { waiting } else { Milestone::Absent };
+        let is_open = self.open_samples.len() < OPEN_SAMPLES_MAX;
         let wait_ms = self.plan.freshness_budget_ms.saturating_mul(BUDGETS_TO_WAIT).max(WAIT_MS_MIN);
         let trace = Trace {
             side: self.side,
@@ -217,31 +221,31 @@ impl Group {
             event_ms,
             hidden_ms: span.hidden_ms,
             appended_ms: span.readable_ms,
-            mirrored: stage(true),
-            committed: stage(self.topics.as_ref().is_some_and(|topics| !topics.is_empty())),
-            stored: stage(self.plan.feature_store.is_some()),
-            served: stage(self.plan.ranker.is_some()),
+            mirrored: waiting,
+            committed: waiting_if(self.topics.as_ref().is_some_and(|topics| !topics.is_empty())),
+            stored: waiting_if(self.plan.feature_store.is_some()),
+            served: waiting_if(self.plan.ranker.is_some()),
         };
         let sample = Arc::new(Mutex::new(Sample {
             id: id.clone(),
             offset: choice.offset,
             records,
-            position: self.sampler.advance(records),
+            cumulative_records: self.sampler.add_records(records),
             trace,
-            until_ms: now_ms.saturating_add_unsigned(wait_ms),
-            has_task: self.is_sampled && is_followed,
-            is_confirmed: false,
-            is_in_metrics,
+            deadline_ms: now_ms.saturating_add_unsigned(wait_ms),
+            has_task: self.is_sampled && is_open,
+            has_seen_poll: false,
+            is_in_histograms,
             is_delayed_by_drill: false,
         }));
         if self.samples.len() == SAMPLES_MAX {
             self.samples.pop_front();
         }
         self.samples.push_back(sample.clone());
-        if is_followed {
-            self.followed.push(sample.clone());
+        if is_open {
+            self.open_samples.push(sample.clone());
         }
-        is_followed.then_some(sample)
+        is_open.then_some(sample)
     }
 
     fn consumes(&self, topic: &str) -> bool {
@@ -255,22 +259,22 @@ impl Group {
 impl State {
     pub fn new(plan: &Plan, origin: Side) -> State {
         let window = Window::new(plan.freshness.window_ms);
-        let has_field =
+        let has_event_time_field =
             plan.freshness.event_time.parse().is_ok_and(|field: RecordField| field != RecordField::Timestamp);
         let groups = measured_groups(plan).map(|group| Group {
             plan: group.clone(),
-            is_sampled: has_field || group.feature_store.is_some() || group.ranker.is_some(),
+            is_sampled: has_event_time_field || group.feature_store.is_some() || group.ranker.is_some(),
             side: Side::Source,
             topics: None,
             committed: [window.clone(), window.clone()],
             recently_committed: [Window::new(RECENT_MS), Window::new(RECENT_MS)],
             fresh_until_ms: 0,
-            sampler: Sampler::new(plan, group),
-            silence: Silence::default(),
+            sampler: GroupSampler::new(plan, group),
+            commit_waits: CommitWaits::default(),
             is_held: false,
-            watched_ms: Default::default(),
+            watched_periods: Default::default(),
             samples: VecDeque::new(),
-            followed: Vec::new(),
+            open_samples: Vec::new(),
             hold: None,
         });
         let groups = groups.collect();
@@ -280,35 +284,40 @@ impl State {
             groups,
             mirrored: window,
             problems: BTreeMap::new(),
-            unread: Vec::new(),
-            arrived_ms: None,
+            pending_fetches: Vec::new(),
+            last_record_ms: None,
             is_mirror_current: false,
-            blind_until_ms: 0,
-            stalled_until_ms: 0,
-            polled_ms: 0,
+            unobserved_until_ms: 0,
+            outage_until_ms: 0,
+            last_poll_ms: 0,
             stride: Stride::new(plan.freshness.interval_ms, plan.burst_budget_ms()),
-            turn: 0,
+            rotation: 0,
         }
     }
 
     pub fn set_problem(&mut self, group: Option<&str>, stage: FreshnessStage, problem: Option<Problem>) {
         let key = (group.map(str::to_owned), stage);
-        match problem {
-            Some(problem) => drop(self.problems.insert(key, problem)),
-            None => drop(self.problems.remove(&key)),
+        if let Some(problem) = problem {
+            self.problems.insert(key, problem);
+        } else {
+            self.problems.remove(&key);
         }
+    }
+
+    pub fn highest_partition(&self) -> i32 {
+        self.partitions.keys().map(|id| id.partition).max().unwrap_or(0)
     }
 
     /// Whether the service has anything to find out before the next record arrives.
     pub fn is_waiting(&self) -> bool {
         let has_open_sample =
-            |group: &Group| group.followed.iter().any(|sample| sample.lock().trace.last().is_waiting());
+            |group: &Group| group.open_samples.iter().any(|sample| sample.lock().trace.last().is_waiting());
         self.partitions.values().any(Partition::is_waiting) || self.groups.iter().any(has_open_sample)
     }
 
-    /// Continues in the offsets of the side that is written first after a move of the producers. The records
-    /// that waited for that move must not fall between the two.
-    pub fn turn(&mut self, origin: Side, link: Option<&Link>) {
+    /// Translates all offsets to the new origin after a move of the producers, so that the records that waited for
+    /// the move are still counted.
+    pub fn switch_origin(&mut self, origin: Side, link: Option<&Link>) {
         let previous = std::mem::replace(&mut self.origin, origin);
         if previous == origin {
             return;
@@ -326,52 +335,56 @@ impl State {
         }
     }
 
-    /// Takes in the times of some offsets, and samples the new records. Returns whether there were any.
-    pub fn add(&mut self, id: &TopicPartition, spans: &[Span], env: &Env) -> bool {
+    /// Records the times of some offsets, and samples the new records. Returns whether any record was new.
+    pub fn add_spans(&mut self, id: &TopicPartition, spans: &[Span], env: &Env) -> bool {
         let Some(partition) = self.partitions.get_mut(id) else { return false };
-        let new = Vec::from_iter(spans.iter().flat_map(|span| partition.timeline.insert(span)));
+        let new_spans = Vec::from_iter(spans.iter().flat_map(|span| partition.timeline.insert(span)));
         let now_ms = env.now_ms();
-        for span in &new {
-            self.arrived_ms = Some(now_ms);
-            let is_in_metrics =
-                |choice: &Choice| !choice.is_dense || env.random_u64().is_multiple_of(DENSITY_OF_OLD_RECORDS);
-            let (origin, mut others) = (self.origin, Vec::new());
-            for (index, group) in self.groups.iter_mut().enumerate().filter(|(_, it)| it.consumes(&id.topic))
-            {
-                if !group.is_sampled {
-                    others.push(group);
-                    continue;
-                }
-                for choice in group.sampler.choose(span, group.is_held, env) {
-                    let found =
-                        Found { origin, id, span, choice, is_in_metrics: is_in_metrics(&choice), now_ms };
-                    if let Some(sample) = group.sample(&found, choice.records) {
-                        self.unread.push(Unread {
-                            origin,
-                            id: id.clone(),
-                            offset: choice.offset,
-                            group: index,
-                            sample,
-                        });
-                    }
-                }
+        for span in &new_spans {
+            self.last_record_ms = Some(now_ms);
+            self.sample_span(id, span, env, now_ms);
+        }
+        !new_spans.is_empty()
+    }
+
+    fn sample_span(&mut self, id: &TopicPartition, span: &Span, env: &Env, now_ms: i64) {
+        let origin = self.origin;
+        let chosen_record = |choice: Choice| {
+            let is_in_histograms =
+                !choice.is_dense || env.random_u64().is_multiple_of(DENSITY_OF_OLD_RECORDS);
+            ChosenRecord { origin, id, span, choice, is_in_histograms, now_ms }
+        };
+        let mut other_groups = Vec::new();
+        let groups = self.groups.iter_mut().enumerate();
+        for (group_index, group) in groups.filter(|(_, group)| group.consumes(&id.topic)) {
+            if !group.is_sampled {
+                other_groups.push(group);
+                continue;
             }
-            // The samples of the other groups serve only the drills and the histograms, and cost no request.
-            let (count, taken) = (others.len(), others.len().min(GROUPS_PER_SAMPLE));
-            for choice in self.stride.choose(span, now_ms, || env.random_u64()) {
-                let found = Found { origin, id, span, choice, is_in_metrics: is_in_metrics(&choice), now_ms };
-                for _ in 0..taken {
-                    self.turn = self.turn.wrapping_add(1);
-                    others[self.turn % count].sample(&found, choice.records * count as u64 / taken as u64);
+            for choice in group.sampler.choose(span, group.is_held, env) {
+                if let Some(sample) = group.add_sample(&chosen_record(choice), choice.records) {
+                    let fetch =
+                        PendingFetch { origin, id: id.clone(), offset: choice.offset, group_index, sample };
+                    self.pending_fetches.push(fetch);
                 }
             }
         }
-        !new.is_empty()
+        // The samples of the other groups serve only the drills and the histograms, and cost no request.
+        let group_count = other_groups.len();
+        let groups_per_sample = group_count.min(GROUPS_PER_SAMPLE);
+        for choice in self.stride.choose(span, now_ms, || env.random_u64()) {
+            let chosen = chosen_record(choice);
+            for _ in 0..groups_per_sample {
+                self.rotation = self.rotation.wrapping_add(1);
+                let records = choice.records * group_count as u64 / groups_per_sample as u64;
+                other_groups[self.rotation % group_count].add_sample(&chosen, records);
+            }
+        }
     }
 
-    /// Takes in the mirror's acknowledgements, and drops the spans that are no longer needed. Returns whether
+    /// Records the mirror's acknowledgements, and drops the spans that are no longer needed. Returns whether
     /// records wait for the mirror.
-    pub fn follow_mirror(&mut self, link: Option<&Link>, now_ms: i64) -> bool {
+    pub fn record_mirror_progress(&mut self, link: Option<&Link>, now_ms: i64) -> bool {
         let State { origin, partitions, mirrored, groups, .. } = self;
         let spans_max = (SPANS_MAX / partitions.len().max(1)).clamp(PARTITION_SPANS_MIN, PARTITION_SPANS_MAX);
         let mut is_behind = false;
@@ -392,7 +405,7 @@ impl State {
             is_behind |= timeline.mirrored_to() < timeline.end();
             timeline.shrink(needed_from, spans_max, now_ms);
         }
-        for sample in groups.iter().flat_map(|group| &group.followed) {
+        for sample in groups.iter().flat_map(|group| &group.open_samples) {
             let mut sample = sample.lock();
             if !sample.trace.mirrored.is_waiting() {
                 continue;
@@ -407,31 +420,27 @@ impl State {
         is_behind
     }
 
-    /// Stops following the samples that have passed every stage or have waited long enough, and drops what has
-    /// left the window.
-    pub fn expire(&mut self, window_ms: u64, now_ms: i64, mut ended: impl FnMut(&GroupPlan, &Trace)) {
+    /// Closes the samples that have passed every stage or their deadline, and drops what has left the window.
+    pub fn expire(&mut self, window_ms: u64, now_ms: i64, mut on_closed: impl FnMut(&GroupPlan, &Trace)) {
         self.mirrored.expire(now_ms);
-        for Group { plan, committed, recently_committed, watched_ms, samples, followed, .. } in
-            &mut self.groups
-        {
-            followed.retain(|sample| {
+        for group in &mut self.groups {
+            group.open_samples.retain(|sample| {
                 let sample = sample.lock();
                 let is_waiting = sample.trace.committed.is_waiting() || sample.trace.mirrored.is_waiting();
-                let stays = sample.has_task || (is_waiting && now_ms < sample.until_ms);
-                if !stays && sample.is_in_metrics && sample.records > 0 {
-                    ended(plan, &sample.trace);
+                let stays_open = sample.has_task || (is_waiting && now_ms < sample.deadline_ms);
+                if !stays_open && sample.is_in_histograms && sample.records > 0 {
+                    on_closed(&group.plan, &sample.trace);
                 }
-                stays
+                stays_open
             });
-            samples.retain(|sample| {
+            group.samples.retain(|sample| {
                 let sample = sample.lock();
-                let ended_ms = sample.trace.last().by_ms().unwrap_or(sample.until_ms);
-                sample.records > 0 && between(ended_ms, now_ms) <= window_ms
+                sample.records > 0 && between(sample.end_ms(), now_ms) <= window_ms
             });
-            for window in committed.iter_mut().chain(recently_committed) {
+            for window in group.committed.iter_mut().chain(&mut group.recently_committed) {
                 window.expire(now_ms);
             }
-            for periods in watched_ms {
+            for periods in &mut group.watched_periods {
                 periods.retain(|period| between(period.end, now_ms) <= window_ms);
             }
         }

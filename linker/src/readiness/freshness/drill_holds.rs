@@ -1,5 +1,5 @@
-//! Keeps the records that a drill's hold has delayed out of the scorecard. The hold's backlog can outlast the
-//! drill, because the drill may be aborted, and because the probes and the polls of the commits follow later.
+//! A drill holds a group to measure its capacity, and the records that it delays must not fail the scorecard. That
+//! backlog can outlast the drill, because the drill may be aborted, and because probes and offset polls lag behind.
 
 use std::ops::RangeInclusive;
 
@@ -8,7 +8,7 @@ use towpath_plans::readiness::freshness::{Timeliness, Timing, Trace, between};
 use super::Freshness;
 use super::state::{Group, State};
 
-/// A group that is still late this long after the drill is late by itself.
+/// If a group is still late this long after the drill, the drill is not the cause.
 const CATCH_UP_MS_MAX: u64 = 300_000;
 
 /// A hold whose backlog the group may not have drained yet.
@@ -19,7 +19,7 @@ pub(super) struct DrillHold {
     ended_ms: Option<i64>,
 }
 
-/// The drill watches the group while this lives.
+/// The drill watches the group until this guard is dropped.
 pub(crate) struct HoldInProgress<'a> {
     freshness: &'a Freshness,
     index: usize,
@@ -37,8 +37,8 @@ impl Drop for HoldInProgress<'_> {
 }
 
 impl Freshness {
-    /// Excuses the group's late records from now until it has caught up, unless its freshness already fails: it
-    /// could then pass with only its fresh records.
+    /// Attributes the group's late records to the drill until the group has caught up. A group whose freshness
+    /// already fails is excluded, because it could then pass with only its fresh records.
     pub fn begin_hold(&self, group: &str) -> Option<HoldInProgress<'_>> {
         let has_failed = self.failed_window_ms(group, self.family.side_of(group, 0)).is_some();
         let now_ms = self.family.env().now_ms();
@@ -55,8 +55,8 @@ impl Freshness {
 }
 
 impl Group {
-    /// Sets aside the records that were late only during `outage_ms`.
-    pub fn excuse(&mut self, outage_ms: &RangeInclusive<i64>, now_ms: i64) {
+    /// Marks the records that were late only during `outage_ms` as delayed by a drill.
+    pub fn attribute_to_drill(&mut self, outage_ms: &RangeInclusive<i64>, now_ms: i64) {
         let budget_ms = self.plan.freshness_budget_ms;
         for window in &mut self.committed {
             window.excuse(outage_ms, budget_ms);
@@ -76,10 +76,10 @@ impl Group {
 }
 
 impl State {
-    /// Sets aside the records that a hold has delayed so far, and forgets the hold once the group has caught up.
-    pub fn excuse_hold(&mut self, index: usize, now_ms: i64) {
+    /// Marks the records that a hold has delayed so far, and forgets the hold once the group has caught up.
+    pub fn attribute_to_hold(&mut self, index: usize, now_ms: i64) {
         let Some(hold) = self.groups[index].hold else { return };
-        self.groups[index].excuse(&(hold.began_ms..=i64::MAX), now_ms);
+        self.groups[index].attribute_to_drill(&(hold.began_ms..=i64::MAX), now_ms);
         let Some(ended_ms) = hold.ended_ms else { return };
         let since_ms = between(ended_ms, now_ms);
         // The last records of the hold are late only after the budget.
@@ -97,7 +97,7 @@ impl State {
             timing.is_some_and(|timing| timing.timeliness != Timeliness::Fresh)
         };
         if group.is_sampled {
-            return group.followed.iter().any(|sample| {
+            return group.open_samples.iter().any(|sample| {
                 let sample = sample.lock();
                 sample.trace.last().is_waiting() && is_late(&sample.trace)
             });

@@ -1,8 +1,8 @@
-//! Finds a group that has stopped committing in some partition after the completion, when nothing else polls it. A group without a
-//! budget has no other alarm.
+//! After completion, nothing else polls a group, and a group without a budget has no freshness alarm. This module
+//! raises an alarm when such a group stops committing in a partition.
 //!
-//! A stopped group looks like a daily job, unless its earlier waits are known. The group's measurements carry the
-//! longest of them into the evidence, for a service that has never seen the group commit.
+//! A stopped group looks like a daily job, unless its earlier waits for a commit are known. The group's measurements
+//! therefore record the longest wait in the evidence, for a service that has never seen the group commit.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ use towpath_wire::client::TopicPartition;
 use super::Freshness;
 
 /// Longer than the default commit intervals of Streams and Connect.
-const LIMIT_MS_MIN: u64 = 62_000;
+const STALL_MS_MIN: u64 = 62_000;
 /// A group may wait this many times as long as ever before, so that a daily job raises no alarm.
-const LONGEST_WAITS: u64 = 2;
+const LONGEST_WAIT_FACTOR: u64 = 2;
 const LONGEST_WAIT_FIGURE: &str = "longest_commit_wait_ms";
 
 /// One partition in a poll of the group's committed offsets.
@@ -30,7 +30,7 @@ pub(super) struct PolledPartition<'a> {
 }
 
 #[derive(Default)]
-pub(super) struct Silence {
+pub(super) struct CommitWaits {
     /// The first commit, or the start of a measurement that knows of earlier commits.
     committing_since_ms: Option<i64>,
     /// The topics in which the service has seen a commit. A group keeps the offsets of topics that it no longer reads.
@@ -40,18 +40,15 @@ pub(super) struct Silence {
     longest_ms: u64,
 }
 
-impl Silence {
-    pub fn resume(recorded: &Measurements, group: &str, now_ms: i64) -> Silence {
+impl CommitWaits {
+    pub fn resume(recorded: &Measurements, group: &str, now_ms: i64) -> CommitWaits {
         let on_side = |side| {
             let latest = recorded.get(Check::Freshness, group, Some(side))?;
             latest.measurement.figures.get(LONGEST_WAIT_FIGURE).copied()
         };
-        match on_side(Side::Source).max(on_side(Side::Target)) {
-            Some(longest_ms) => {
-                Silence { committing_since_ms: Some(now_ms), longest_ms, ..Silence::default() }
-            }
-            None => Silence::default(),
-        }
+        let longest_ms = on_side(Side::Source).max(on_side(Side::Target));
+        let Some(longest_ms) = longest_ms else { return CommitWaits::default() };
+        CommitWaits { committing_since_ms: Some(now_ms), longest_ms, ..CommitWaits::default() }
     }
 
     pub fn observe(&mut self, partitions: &[PolledPartition<'_>], now_ms: i64) {
@@ -75,19 +72,20 @@ impl Silence {
     }
 
     fn unusual_wait(&self, allowed_ms: u64) -> Option<&(TopicPartition, u64)> {
-        let limit_ms = allowed_ms.max(LIMIT_MS_MIN).max(LONGEST_WAITS * self.longest_ms);
-        self.committing_since_ms?;
-        self.waiting.as_ref().filter(|(_, waited_ms)| *waited_ms >= limit_ms)
+        let limit_ms = allowed_ms.max(STALL_MS_MIN).max(LONGEST_WAIT_FACTOR * self.longest_ms);
+        let has_committed = self.committing_since_ms.is_some();
+        self.waiting.as_ref().filter(|(_, waited_ms)| has_committed && *waited_ms >= limit_ms)
     }
 }
 
 impl Freshness {
-    /// Adds what [`Silence::resume`] needs to a measurement of a group without a budget.
+    /// Adds what [`CommitWaits::resume`] needs to a measurement of a group without a budget.
     pub(super) fn with_longest_wait(&self, measurement: Measurement) -> Measurement {
         let state = self.state.lock();
-        match state.groups.iter().find(|group| group.plan.name == measurement.subject) {
-            Some(group) if group.plan.is_budget_undecided && group.silence.committing_since_ms.is_some() => {
-                measurement.with_figures([(LONGEST_WAIT_FIGURE, group.silence.longest_ms)])
+        let group = state.groups.iter().find(|group| group.plan.name == measurement.subject);
+        match group.filter(|group| group.plan.is_budget_undecided).map(|group| &group.commit_waits) {
+            Some(waits) if waits.committing_since_ms.is_some() => {
+                measurement.with_figures([(LONGEST_WAIT_FIGURE, waits.longest_ms)])
             }
             _ => measurement,
         }
@@ -96,7 +94,7 @@ impl Freshness {
     pub fn silent_groups(&self) -> Vec<Alarm> {
         let mut alarms = Vec::new();
         for group in self.state.lock().groups.iter().filter(|group| group.plan.is_budget_undecided) {
-            let Some((id, waited_ms)) = group.silence.unusual_wait(group.plan.freshness_max_ms) else {
+            let Some((id, waited_ms)) = group.commit_waits.unusual_wait(group.plan.freshness_max_ms) else {
                 continue;
             };
             let name = &group.plan.name;
@@ -121,7 +119,8 @@ mod tests {
     #[test]
     fn a_group_that_stops_has_an_alarm_unless_it_has_waited_as_long_before() {
         for (first_commit_s, has_alarm) in [(5_u64, true), (3_000, false)] {
-            let (mut silence, id) = (Silence::default(), &TopicPartition::new("views", 0));
+            let mut waits = CommitWaits::default();
+            let id = &TopicPartition::new("views", 0);
             for second in 0..first_commit_s + 100 {
                 let waiting_s = second.checked_sub(first_commit_s).unwrap_or(second);
                 let polled = PolledPartition {
@@ -129,9 +128,9 @@ mod tests {
                     has_advanced: second == first_commit_s,
                     stalled_ms: waiting_s * 1_000,
                 };
-                silence.observe(&[polled], second as i64 * 1_000);
+                waits.observe(&[polled], second as i64 * 1_000);
             }
-            assert_eq!(silence.unusual_wait(0).is_some(), has_alarm);
+            assert_eq!(waits.unusual_wait(0).is_some(), has_alarm);
         }
     }
 
@@ -141,15 +140,15 @@ mod tests {
         for (stuck, has_alarm) in
             [(TopicPartition::new("views", 1), true), (TopicPartition::new("carts", 0), false)]
         {
-            let mut silence = Silence::default();
+            let mut waits = CommitWaits::default();
             for second in 0..100 {
                 let polled = [
                     PolledPartition { id: busy, has_advanced: true, stalled_ms: 0 },
                     PolledPartition { id: &stuck, has_advanced: false, stalled_ms: second * 1_000 },
                 ];
-                silence.observe(&polled, second as i64 * 1_000);
+                waits.observe(&polled, second as i64 * 1_000);
             }
-            assert_eq!(silence.unusual_wait(0).map(|(id, _)| id), has_alarm.then_some(&stuck));
+            assert_eq!(waits.unusual_wait(0).map(|(id, _)| id), has_alarm.then_some(&stuck));
         }
     }
 }
