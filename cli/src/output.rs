@@ -64,9 +64,10 @@ impl Output {
     /// # Errors
     /// Stdout cannot be written. A reader that has gone (`| head`) is no failure.
     pub fn result(&self, text: &str, document: &impl Serialize) -> Result<(), Failure> {
-        match self.json {
-            true => self.line(&self.document(document)?),
-            false => self.line(&for_terminal(show::trimmed(text).trim_end(), self.colours)),
+        if self.json {
+            self.line(&self.document(document)?)
+        } else {
+            self.line(&for_terminal(show::trimmed(text).trim_end(), self.colours))
         }
     }
 

@@ -45,9 +45,10 @@ pub fn config_beside(plan: &Path) -> Option<PathBuf> {
 pub fn serve_command(config: &Path) -> String {
     let (command, broker) =
         (format!("towpath serve --config {}", path_argument(config)), config.with_file_name(BROKER_FILE));
-    match config.ends_with(Path::new(FOLDER).join(SERVICE_FILE)) && broker.exists() {
-        true => format!("{command} --broker {}", path_argument(&broker)),
-        false => command,
+    if config.ends_with(Path::new(FOLDER).join(SERVICE_FILE)) && broker.exists() {
+        format!("{command} --broker {}", path_argument(&broker))
+    } else {
+        command
     }
 }
 
@@ -190,11 +191,10 @@ impl Setup<'_> {
         let service = folder.join(SERVICE_FILE);
         let broker = self.existing.is_none().then(|| folder.join(BROKER_FILE));
         let written = !folder.exists();
-        let mut notes = match written {
-            true => {
-                self.create(plans, &folder).with_context(|| format!("cannot write {}", folder.display()))?
-            }
-            false => Vec::from_iter(mismatch(&service, &self.inventory.cluster, self.login, Side::Source)),
+        let mut notes = if written {
+            self.create(plans, &folder).with_context(|| format!("cannot write {}", folder.display()))?
+        } else {
+            Vec::from_iter(mismatch(&service, &self.inventory.cluster, self.login, Side::Source))
         };
         if !written && let Some(target) = self.existing {
             notes.extend(mismatch(&service, &target.facts.name, target.login, Side::Target));
@@ -363,12 +363,11 @@ impl Setup<'_> {
                     sasl.mechanism_name()
                 ));
             }
-            let place = match self.has_acls() && self.inventory.principals.is_some() {
-                true => {
-                    lines.service = self.users_key(draft);
-                    "in users.yaml"
-                }
-                false => "under `users` in broker.yaml",
+            let place = if self.has_acls() && self.inventory.principals.is_some() {
+                lines.service = self.users_key(draft);
+                "in users.yaml"
+            } else {
+                "under `users` in broker.yaml"
             };
             draft
                 .notes

@@ -82,12 +82,13 @@ fn led(source: &Cluster, all: &ClusterMetadata, plan: &Plan) -> Result<Led, Link
             }
         }
     }
-    match led.is_empty() {
-        true => Err(LinkerError::refused(
+    if led.is_empty() {
+        Err(LinkerError::refused(
             format!("{} has none of the plan's topics", source.name),
             "correct `topics:` or `source:` in the plan",
-        )),
-        false => Ok(led),
+        ))
+    } else {
+        Ok(led)
     }
 }
 

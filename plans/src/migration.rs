@@ -52,9 +52,10 @@ pub struct Window {
 impl Window {
     pub fn contains(self, now_ms: i64) -> bool {
         let minute = (now_ms / 60_000).rem_euclid(MINUTES_PER_DAY.into()) as u16;
-        match self.opens < self.closes {
-            true => (self.opens..self.closes).contains(&minute),
-            false => !(self.closes..self.opens).contains(&minute),
+        if self.opens < self.closes {
+            (self.opens..self.closes).contains(&minute)
+        } else {
+            !(self.closes..self.opens).contains(&minute)
         }
     }
 }

@@ -42,9 +42,10 @@ pub fn cutover_steps(plan: &Plan, group: &GroupPlan, share: Option<i32>) -> Vec<
     let (name, source, target) = (&group.name, &plan.source, &plan.target);
     let step = Steps { verb: Some(MoveKind::Cutover) };
     let go_on = |from| format!("finish processing, commit, and continue with partitions {from} and above");
-    let cooperative = match group.is_streams() {
-        true => "",
-        false => "; with a cooperative assignor, the group leader's uncommitted records may be redelivered",
+    let cooperative = if group.is_streams() {
+        ""
+    } else {
+        "; with a cooperative assignor, the group leader's uncommitted records may be redelivered"
     };
     let fence = match group.fence {
         _ if share.is_some() => {
@@ -134,9 +135,10 @@ pub fn cutover_steps(plan: &Plan, group: &GroupPlan, share: Option<i32>) -> Vec<
 
 /// An application with state or transactions moves with the producers of its output.
 fn moved_back(plan: &Plan, group: &GroupPlan, verb: MoveKind) -> Inverse {
-    Inverse::By(match group.is_application() && plan.is_written_by(group) {
-        true => format!("towpath {verb} {} --producers", plan.family),
-        false => format!("towpath {verb} {} --group {}", plan.family, group.name),
+    Inverse::By(if group.is_application() && plan.is_written_by(group) {
+        format!("towpath {verb} {} --producers", plan.family)
+    } else {
+        format!("towpath {verb} {} --group {}", plan.family, group.name)
     })
 }
 

@@ -169,9 +169,10 @@ impl Producer {
                     .insert(TopicPartition::new(topic.name.as_str(), partition.index), partition.base_offset);
             }
         }
-        match offsets.keys().eq(batches.keys()) {
-            true => Ok(offsets),
-            false => Err(Failure::Unknown("Produce: the response names other partitions".to_owned())),
+        if offsets.keys().eq(batches.keys()) {
+            Ok(offsets)
+        } else {
+            Err(Failure::Unknown("Produce: the response names other partitions".to_owned()))
         }
     }
 

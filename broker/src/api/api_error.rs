@@ -35,12 +35,13 @@ impl ApiError {
 /// Fails with UNKNOWN_TOPIC_OR_PARTITION unless the partition exists.
 pub fn check_partition_exists(image: &Image, topic: &str, index: i32) -> Result<(), ApiError> {
     let partitions = image.topic(topic).map_or(0, |topic| topic.partitions.len());
-    match usize::try_from(index).is_ok_and(|index| index < partitions) {
-        true => Ok(()),
-        false => Err(ApiError::new(
+    if usize::try_from(index).is_ok_and(|index| index < partitions) {
+        Ok(())
+    } else {
+        Err(ApiError::new(
             ResponseError::UnknownTopicOrPartition,
             format!("partition {topic}-{index} does not exist"),
-        )),
+        ))
     }
 }
 

@@ -184,9 +184,10 @@ impl Dispatch {
             }
             return Started::Ordered(ready(refuse_version(&call)).boxed());
         }
-        let budget = match call.client.has_logged_in() {
-            true => self.broker.config.limits.decoded_bytes_max,
-            false => LOGIN_DECODED_BYTES_MAX,
+        let budget = if call.client.has_logged_in() {
+            self.broker.config.limits.decoded_bytes_max
+        } else {
+            LOGIN_DECODED_BYTES_MAX
         };
         let size = match check_request(key, version, &frame[call.head.body_start..], budget) {
             Ok(size) => size,

@@ -154,9 +154,10 @@ impl<'a> Routing<'a> {
         }
         let (in_sync, offline): (Vec<_>, Vec<_>) =
             all.iter().copied().partition(|node| self.address(node.0).is_some());
-        let (error_code, leader) = match in_sync.contains(&owner) {
-            true => (0, leader),
-            false => (ResponseError::LeaderNotAvailable.code(), BrokerId(-1)),
+        let (error_code, leader) = if in_sync.contains(&owner) {
+            (0, leader)
+        } else {
+            (ResponseError::LeaderNotAvailable.code(), BrokerId(-1))
         };
         Replicas { error_code, leader, all, in_sync, offline }
     }

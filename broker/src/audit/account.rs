@@ -185,9 +185,10 @@ fn orphan(name: &str, listed: Listed) -> (&'static str, Option<Finding>) {
 /// period: so no slot is called an orphan. Fences are never deleted.
 pub(super) fn slot_of(image: &Image, node_id: i32, epoch: i64, slot: u64) -> &'static str {
     let position = image.wal(node_id).and_then(|wal| wal.position);
-    match position.is_some_and(|position| (epoch, slot) >= (position.epoch, position.slot)) {
-        true => "WAL slots",
-        false => TRIMMED_WAL,
+    if position.is_some_and(|position| (epoch, slot) >= (position.epoch, position.slot)) {
+        "WAL slots"
+    } else {
+        TRIMMED_WAL
     }
 }
 

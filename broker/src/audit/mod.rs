@@ -272,9 +272,10 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
         let newer = unseal_all(&segments, &newer).await?.image;
         suspects.retain(|(subject, _)| subject.is_referred_to(&newer));
         for orphan in orphans {
-            match is_orphan(&store, &newer, &orphan.object).await? {
-                true => findings.push(orphan),
-                false => listing.settle(&orphan.object),
+            if is_orphan(&store, &newer, &orphan.object).await? {
+                findings.push(orphan)
+            } else {
+                listing.settle(&orphan.object)
             }
         }
         let damaged = suspects

@@ -156,9 +156,10 @@ impl Asking<'_> {
 
     fn log(&self, allowed: bool, operation: Operation, resource: Resource) {
         let Asking { rules, client, api, .. } = self;
-        match allowed {
-            true => rules.audit.allowed(client, api, operation, resource),
-            false => rules.audit.refused(client, api, operation, resource),
+        if allowed {
+            rules.audit.allowed(client, api, operation, resource)
+        } else {
+            rules.audit.refused(client, api, operation, resource)
         }
     }
 }

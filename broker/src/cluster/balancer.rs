@@ -116,9 +116,10 @@ impl Balancer<'_> {
         }
         let transfers = by_owner.into_iter().map(|(from, owners)| async move {
             let (planned, reason) = (owners.len(), reason.to_owned());
-            let moved = match from == cluster.me.node_id {
-                true => transfer(broker, cluster, owners.into_iter().collect(), reason).await,
-                false => cluster.call(from, PeerRequest::Transfer { owners, reason }).await.unwrap_or(0),
+            let moved = if from == cluster.me.node_id {
+                transfer(broker, cluster, owners.into_iter().collect(), reason).await
+            } else {
+                cluster.call(from, PeerRequest::Transfer { owners, reason }).await.unwrap_or(0)
             };
             moved == planned
         });

@@ -71,9 +71,10 @@ impl Detector {
                 let suspicion = self.await_suspicion(watched, state).await;
                 // The introduction does not wait for a broker that is down, which may still be running.
                 cluster.introduced.cancelled().await;
-                match suspicion.needs_challenge {
-                    true => Some((suspicion.cause, Some(self.challenge(watched).await?))),
-                    false => Some((suspicion.cause, None)),
+                if suspicion.needs_challenge {
+                    Some((suspicion.cause, Some(self.challenge(watched).await?)))
+                } else {
+                    Some((suspicion.cause, None))
                 }
             };
             let verdict = tokio::select! {
@@ -88,11 +89,10 @@ impl Detector {
                     .is_ok()
             {
                 cause = found;
-                match state.is_live() {
-                    true => tracing::warn!(broker = node_id, cause, "declared a broker down"),
-                    false => {
-                        tracing::info!(broker = node_id, cause, "taking over a broker that is not running")
-                    }
+                if state.is_live() {
+                    tracing::warn!(broker = node_id, cause, "declared a broker down")
+                } else {
+                    tracing::info!(broker = node_id, cause, "taking over a broker that is not running")
                 }
                 continue;
             }

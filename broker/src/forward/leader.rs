@@ -246,12 +246,11 @@ fn next_request(waiting: &mut VecDeque<Forwarded>) -> Vec<Forwarded> {
                 && first.transactional_id() == forwarded.transactional_id()
                 && bytes + batches.len() <= REQUEST_BYTES_MAX
         });
-        match is_first_of_its_partition && fits {
-            true => {
-                bytes += batches.len();
-                request.push(forwarded);
-            }
-            false => left.push_back(forwarded),
+        if is_first_of_its_partition && fits {
+            bytes += batches.len();
+            request.push(forwarded);
+        } else {
+            left.push_back(forwarded)
         }
     }
     *waiting = left;

@@ -73,9 +73,10 @@ impl Groups {
         for group in inner.all() {
             let group = group.lock();
             // A listing does not query the source, so it does not show the rebalances of a forwarded group.
-            let (state, protocol_type, uses_consumer_protocol) = match group.has_forwarded_members() {
-                true => (State::Stable.name(), Some(PROTOCOL_TYPE), group.forwards_consumer_protocol()),
-                false => (group.state_name(), group.protocol_type(), group.consumer.is_some()),
+            let (state, protocol_type, uses_consumer_protocol) = if group.has_forwarded_members() {
+                (State::Stable.name(), Some(PROTOCOL_TYPE), group.forwards_consumer_protocol())
+            } else {
+                (group.state_name(), group.protocol_type(), group.consumer.is_some())
             };
             let group_type = if uses_consumer_protocol { CONSUMER } else { CLASSIC };
             if !group.is_dead() && among(states, state) && among(types, group_type) {

@@ -276,9 +276,10 @@ impl Backing for BrokerBacking {
     }
 
     fn check_owner(&self, partition: i32) -> Result<(), ResponseError> {
-        match self.loaded_partitions.is_some() && self.partition(partition)?.is_frozen() {
-            true => Err(ResponseError::NotCoordinator),
-            false => Ok(()),
+        if self.loaded_partitions.is_some() && self.partition(partition)?.is_frozen() {
+            Err(ResponseError::NotCoordinator)
+        } else {
+            Ok(())
         }
     }
     fn partitions(&self) -> Option<i32> {

@@ -85,9 +85,10 @@ impl Groups {
         let group = if commit.generation < 0 {
             inner.find_or_create(group_id, partition)?
         } else {
-            inner.lookup(group_id)?.ok_or(match commit.version >= MEMBER_EPOCH_SINCE {
-                true => ResponseError::GroupIdNotFound,
-                false => ResponseError::IllegalGeneration,
+            inner.lookup(group_id)?.ok_or(if commit.version >= MEMBER_EPOCH_SINCE {
+                ResponseError::GroupIdNotFound
+            } else {
+                ResponseError::IllegalGeneration
             })?
         };
         let checks: Vec<_> = commit.offsets.iter().map(|offset| self.check_offset(offset)).collect();

@@ -222,9 +222,10 @@ impl Image {
         node_id: i32,
         (topic_id, partition): PartitionId,
     ) -> Result<(), Rejection> {
-        match self.partition(topic_id, partition).is_none_or(|found| found.is_owned_by(node_id)) {
-            true => Ok(()),
-            false => Err(Rejection::NotOwner { node_id, topic_id, partition }),
+        if self.partition(topic_id, partition).is_none_or(|found| found.is_owned_by(node_id)) {
+            Ok(())
+        } else {
+            Err(Rejection::NotOwner { node_id, topic_id, partition })
         }
     }
 

@@ -105,9 +105,10 @@ impl Partition {
         let transactions = (isolation == Isolation::ReadCommitted).then_some(&state.log.transactions);
         let last_marker = transactions.and_then(|index| index.aborted_from(from).nth(ABORTED_MAX));
         let end = last_marker.map_or(bound, |aborted| bound.min(aborted.last_offset + 1));
-        let mut directions = match from < state.uploaded_end {
-            true => self.in_segments(from, end.min(state.uploaded_end), bytes_max),
-            false => self.in_slots(&state, from, end, bytes_max)?,
+        let mut directions = if from < state.uploaded_end {
+            self.in_segments(from, end.min(state.uploaded_end), bytes_max)
+        } else {
+            self.in_slots(&state, from, end, bytes_max)?
         };
         for aborted in transactions.into_iter().flat_map(|index| index.aborted_from(from)) {
             if aborted.first_offset < directions.end {

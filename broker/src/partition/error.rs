@@ -238,9 +238,10 @@ pub struct RejectedRecords {
 impl RejectedRecords {
     /// One error code for all: that of an invalid timestamp, if there is one.
     fn code(&self) -> i16 {
-        match self.records.iter().all(|(_, fault)| *fault == RecordFault::NoKey) {
-            true => ResponseError::InvalidRecord.code(),
-            false => ResponseError::InvalidTimestamp.code(),
+        if self.records.iter().all(|(_, fault)| *fault == RecordFault::NoKey) {
+            ResponseError::InvalidRecord.code()
+        } else {
+            ResponseError::InvalidTimestamp.code()
         }
     }
 }

@@ -317,9 +317,10 @@ impl Partition {
             && range.base_offset < older.end
         {
             next = range.last_offset + 1;
-            let mut read = match older.only_sent {
-                true => segments.fetch(range, from, older.end, limits).await?,
-                false => segments.read(range, from, older.end, limits).await?,
+            let mut read = if older.only_sent {
+                segments.fetch(range, from, older.end, limits).await?
+            } else {
+                segments.read(range, from, older.end, limits).await?
             };
             // Batches in memory are sent before those in files, so none may follow a file.
             if !all.in_files.is_empty() && !read.batches.is_empty() {

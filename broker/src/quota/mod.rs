@@ -228,9 +228,10 @@ impl<T> Counted<T> {
             self.of.retain(|_, counted| !(self.is_idle)(counted, now_ms));
             self.cleaned_at_ms = now_ms;
         }
-        let key = match self.of.len() < COUNTED_MAX || self.of.contains_key(&key) {
-            true => key,
-            false => Key { quota: key.quota, user: String::new(), client: String::new() },
+        let key = if self.of.len() < COUNTED_MAX || self.of.contains_key(&key) {
+            key
+        } else {
+            Key { quota: key.quota, user: String::new(), client: String::new() }
         };
         change(self.of.entry(key).or_insert_with(new))
     }

@@ -347,14 +347,13 @@ impl Refused {
     /// Names a user only if there is one: clients also send passwords where a name should be.
     fn of(mechanism: Mechanism, name: &str, exists: bool) -> Refused {
         let mechanism_name = mechanism.name();
-        let reason = match exists {
-            true => {
-                format!("wrong password for user {name:?} ({mechanism_name}); fix: correct it in the client")
-            }
-            false => format!(
+        let reason = if exists {
+            format!("wrong password for user {name:?} ({mechanism_name}); fix: correct it in the client")
+        } else {
+            format!(
                 "the user does not exist for {mechanism_name}; fix: correct the username in the client, or create \
                  the user with kafka-configs"
-            ),
+            )
         };
         Refused::by(mechanism, &reason)
     }

@@ -259,12 +259,11 @@ impl<H: Handler + 'static, F: Fn(ClientContext) -> H + Send + Sync + 'static> Li
             [&self.room].into_iter().chain(self.is_for_peers(endpoint).then_some(&self.peer_room));
         let place = rooms.find_map(|room| Arc::clone(room).try_acquire_owned().ok());
         if place.is_none() {
-            let fix = match self.connections_max < self.context.limits.connections_max {
-                true => files::FIX,
-                false => {
-                    "raise limits.connections_max, or find the clients that open so many connections (`ss -tn` on \
+            let fix = if self.connections_max < self.context.limits.connections_max {
+                files::FIX
+            } else {
+                "raise limits.connections_max, or find the clients that open so many connections (`ss -tn` on \
                      this host)"
-                }
             };
             self.context.refusals.log_connection(peer, self.connections_max, fix);
         }

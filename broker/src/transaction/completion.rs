@@ -91,9 +91,10 @@ struct SharedWal;
 impl Completion for SharedWal {
     fn check_ready(&self, inner: &Inner, prepared: &Transaction) -> Result<(), ResponseError> {
         let mut offsets = prepared.partitions.get(OFFSETS_TOPIC).into_iter().flatten();
-        match offsets.all(|index| inner.groups.is_loaded(*index)) {
-            true => Ok(()),
-            false => Err(ResponseError::CoordinatorLoadInProgress),
+        if offsets.all(|index| inner.groups.is_loaded(*index)) {
+            Ok(())
+        } else {
+            Err(ResponseError::CoordinatorLoadInProgress)
         }
     }
 

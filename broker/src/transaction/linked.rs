@@ -78,9 +78,10 @@ impl Inner {
     ) -> Result<(), ResponseError> {
         let is_mirror =
             |name: &str| self.metadata.image().topic(name).is_some_and(|topic| topic.link().is_some());
-        match state.forwarded().is_some() && partitions.iter().any(|(topic, _)| is_mirror(topic)) {
-            true => Err(ResponseError::ConcurrentTransactions),
-            false => Ok(()),
+        if state.forwarded().is_some() && partitions.iter().any(|(topic, _)| is_mirror(topic)) {
+            Err(ResponseError::ConcurrentTransactions)
+        } else {
+            Ok(())
         }
     }
 

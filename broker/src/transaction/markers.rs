@@ -171,9 +171,10 @@ impl Inner {
         });
         let sent = by_owner.into_iter().map(|(owner, partitions)| async move {
             let markers = Markers { marker, state_offset, partitions };
-            match owner == cluster.me.node_id {
-                true => self.write_own_markers(markers).await,
-                false => cluster.call(owner, PeerRequest::WriteMarkers(markers)).await.unwrap_or_default(),
+            if owner == cluster.me.node_id {
+                self.write_own_markers(markers).await
+            } else {
+                cluster.call(owner, PeerRequest::WriteMarkers(markers)).await.unwrap_or_default()
             }
         });
         for id in join_all(sent).await.into_iter().flatten() {

@@ -194,9 +194,10 @@ impl Transactions {
         let ended = inner.change(&shard, &entry, |entry| -> Result<_, Rejected> {
             let state = entry.initialized()?;
             let was_ongoing = state.status == Status::Ongoing;
-            let states = match bumps_epoch {
-                true => state.end_epoch(from.producer, outcome, context)?,
-                false => state.end(from.producer, outcome, context.now_ms)?,
+            let states = if bumps_epoch {
+                state.end_epoch(from.producer, outcome, context)?
+            } else {
+                state.end(from.producer, outcome, context.now_ms)?
             };
             inner.check_connection(entry.connections.admit(from.connection_id))?;
             inner.apply(&shard, entry, states)?;

@@ -183,9 +183,10 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
             Some(Setup { inventory, login, properties, admin, defaults: &defaults, existing }.write(folder)?);
     }
     let discovered = Discovered { setup, plans, since, discovery };
-    let text = match output.is_json() {
-        true => String::new(),
-        false => show::discovery::result(&discovered, arguments.all, output.has_colours()),
+    let text = if output.is_json() {
+        String::new()
+    } else {
+        show::discovery::result(&discovered, arguments.all, output.has_colours())
     };
     output.result(&text, &discovered)?;
     Ok(exit::DONE)

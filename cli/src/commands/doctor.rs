@@ -67,9 +67,10 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         }
     }
     let plans: Vec<_> = read.iter().map(|file| file.plan.clone()).collect();
-    let mut checks = match texts.is_empty() && !table_texts.is_empty() {
-        true => Box::pin(examine_for_tables(&config, &tables, &env)).await,
-        false => Box::pin(examine(&config, &plans, &env)).await,
+    let mut checks = if texts.is_empty() && !table_texts.is_empty() {
+        Box::pin(examine_for_tables(&config, &tables, &env)).await
+    } else {
+        Box::pin(examine(&config, &plans, &env)).await
     };
     // A plan may use the topics of a linked family, which only the dry run knows.
     if plans.iter().all(|plan| plan.uses.is_empty()) {
@@ -97,12 +98,13 @@ pub async fn run(arguments: Arguments, output: &Output) -> ExitResult {
         fix: Some(problem.fix),
     }));
     let (command, named) = if texts.is_empty() { ("table apply", &table_texts) } else { ("migrate", &texts) };
-    let next = match files.is_empty() {
-        true => serve_command(&config),
-        false => format!(
+    let next = if files.is_empty() {
+        serve_command(&config)
+    } else {
+        format!(
             "towpath {command} {}",
             Vec::from_iter(named.iter().map(|text| path_argument(text.file.as_ref()))).join(" ")
-        ),
+        )
     };
     let rendered = render(&checks, &next, output.has_colours());
     output.result(&rendered.text, &rendered.document)?;

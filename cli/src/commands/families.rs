@@ -76,9 +76,10 @@ async fn linked(api: &Api) -> Result<Vec<String>, Failure> {
     let names: Names = api.get(&["v1", "families"], &[]).await?;
     let linked: Vec<String> =
         names.families.into_iter().filter(|one| one.linked).map(|one| one.family).collect();
-    match linked.is_empty() {
-        true => Err(Failure::caller("no family is linked", "link a plan first: `towpath link FILE`")),
-        false => Ok(linked),
+    if linked.is_empty() {
+        Err(Failure::caller("no family is linked", "link a plan first: `towpath link FILE`"))
+    } else {
+        Ok(linked)
     }
 }
 

@@ -37,9 +37,10 @@ pub struct Arguments {
 
 /// Sends the plans, those that others depend on first, and follows each until it is mirrored, or refused.
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
-    let texts = match arguments.all {
-        true => plans_in(Path::new("."))?,
-        false => arguments.files.iter().map(|file| text_of(file)).collect::<Result<_, _>>()?,
+    let texts = if arguments.all {
+        plans_in(Path::new("."))?
+    } else {
+        arguments.files.iter().map(|file| text_of(file)).collect::<Result<_, _>>()?
     };
     let api = arguments.talk.api()?;
     let request = arguments.asked.request();
@@ -133,17 +134,16 @@ fn plans_in(folder: &Path) -> Result<Vec<PlanText>, Failure> {
     let mut plans = Vec::new();
     for file in files {
         let text = text_of(&file)?;
-        match text.yaml.lines().any(|line| line.starts_with("family:")) {
-            true => plans.push(text),
-            false => note(&format!("skipping {}: it is not a plan (it has no `family:`)", text.file)),
+        if text.yaml.lines().any(|line| line.starts_with("family:")) {
+            plans.push(text)
+        } else {
+            note(&format!("skipping {}: it is not a plan (it has no `family:`)", text.file))
         }
     }
-    match plans.is_empty() {
-        true => Err(Failure::caller(
-            "there is no plan in this directory",
-            "specify the plan file: towpath link FILE",
-        )),
-        false => Ok(plans),
+    if plans.is_empty() {
+        Err(Failure::caller("there is no plan in this directory", "specify the plan file: towpath link FILE"))
+    } else {
+        Ok(plans)
     }
 }
 

@@ -24,9 +24,10 @@ pub struct Arguments {
 /// Lists them.
 pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let api = arguments.talk.api()?;
-    let operations = match arguments.all {
-        true => api.get::<Operations<ReceivedOutcome>>(&["v1", "operations"], &[]).await?.operations,
-        false => running(&api).await?,
+    let operations = if arguments.all {
+        api.get::<Operations<ReceivedOutcome>>(&["v1", "operations"], &[]).await?.operations
+    } else {
+        running(&api).await?
     };
     let text = show::operations::table_of(&escaped(&operations), arguments.all, output.has_colours());
     output.result(&text, &Operations { operations })?;

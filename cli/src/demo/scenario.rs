@@ -46,9 +46,10 @@ pub async fn run(
     let application = async {
         // A transactional ID cannot be deleted from a real cluster, and the demo's users have permissions for
         // one family.
-        match legacy.is_some() || stage.clusters.is_secure() {
-            true => Ok(Vec::new()),
-            false => Box::pin(exactly_once::run(stage, linking_service(stage)?)).await,
+        if legacy.is_some() || stage.clusters.is_secure() {
+            Ok(Vec::new())
+        } else {
+            Box::pin(exactly_once::run(stage, linking_service(stage)?)).await
         }
     };
     let (producers, steps) = tokio::try_join!(producers_move(stage, progress), application)?;

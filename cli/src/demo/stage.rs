@@ -127,9 +127,10 @@ impl Stage {
         if let Some(linking_service) = self.linking_service.take() {
             linking_service.close().await;
         }
-        let cleaned = match self.source_is_touched && self.clusters.is_legacy() {
-            true => self.clusters.clean_source().await,
-            false => Ok(()),
+        let cleaned = if self.source_is_touched && self.clusters.is_legacy() {
+            self.clusters.clean_source().await
+        } else {
+            Ok(())
         };
         self.clusters.stop().await;
         cleaned

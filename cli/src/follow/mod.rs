@@ -386,9 +386,10 @@ fn step_line(step: &StepSeen) -> String {
 
 /// The style of every progress bar.
 pub fn style() -> ProgressStyle {
-    let template = match crate::output::colours_wanted() {
-        true => "{msg} {bar:32.cyan} {human_pos}/{human_len}  {per_sec}  ETA {eta}",
-        false => "{msg} {bar:32} {human_pos}/{human_len}  {per_sec}  ETA {eta}",
+    let template = if crate::output::colours_wanted() {
+        "{msg} {bar:32.cyan} {human_pos}/{human_len}  {per_sec}  ETA {eta}"
+    } else {
+        "{msg} {bar:32} {human_pos}/{human_len}  {per_sec}  ETA {eta}"
     };
     // A template that does not parse would show in the first run of any verb.
     ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar())

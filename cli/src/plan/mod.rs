@@ -99,10 +99,7 @@ fn check(arguments: &CheckArguments) -> Result<Rendered> {
     {
         problems.extend(refused.problems);
     }
-    Ok(match problems.is_empty() {
-        true => sound(&arguments.files, &plans),
-        false => refused(&PlanError { problems }),
-    })
+    Ok(if problems.is_empty() { sound(&arguments.files, &plans) } else { refused(&PlanError { problems }) })
 }
 
 /// Shows what a plan says. Exit code 1 when it cannot be read as one.
@@ -201,9 +198,10 @@ fn sound(files: &[PathBuf], plans: &[PlanFile]) -> Rendered {
     let lines: Vec<String> =
         plans.iter().map(|plan| format!("{}: {}", plan.file, summary(&plan.plan))).collect();
     let leans = plans.iter().any(|plan| !plan.plan.uses.is_empty()) && files.len() == 1;
-    let note = match leans {
-        true => "\nTopics under `uses:` belong to another plan: pass that file too, to check both together.",
-        false => "",
+    let note = if leans {
+        "\nTopics under `uses:` belong to another plan: pass that file too, to check both together."
+    } else {
+        ""
     };
     let next =
         files.iter().map(|file| format!("towpath link {}", file.display())).collect::<Vec<_>>().join("\n");

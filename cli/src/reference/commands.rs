@@ -70,12 +70,15 @@ fn notes(help: &str) -> String {
     let lines: Vec<&str> = help.lines().collect();
     let kind = |line: &str| (line.is_empty(), line.starts_with("  "));
     let blocks = lines.chunk_by(|one, next| kind(one) == kind(next)).filter(|block| !block[0].is_empty());
-    let markup = |block: &[&str]| match block[0].starts_with("  ") {
-        true => format!(
-            "```text\n{}\n```\n\n",
-            block.iter().map(|line| &line[2..]).collect::<Vec<_>>().join("\n")
-        ),
-        false => format!("{}\n\n", block.join("\n")),
+    let markup = |block: &[&str]| {
+        if block[0].starts_with("  ") {
+            format!(
+                "```text\n{}\n```\n\n",
+                block.iter().map(|line| &line[2..]).collect::<Vec<_>>().join("\n")
+            )
+        } else {
+            format!("{}\n\n", block.join("\n"))
+        }
     };
     blocks.map(markup).collect()
 }

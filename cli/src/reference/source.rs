@@ -62,9 +62,10 @@ pub fn options(attributes: &[Attribute], name: &str) -> BTreeMap<String, String>
     let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
     for list in lists.filter(|list| list.path.is_ident(name)) {
         let parsed = list.parse_nested_meta(|option| {
-            let value = match option.input.peek(Token![=]) {
-                true => option.value()?.parse::<LitStr>()?.value(),
-                false => String::new(),
+            let value = if option.input.peek(Token![=]) {
+                option.value()?.parse::<LitStr>()?.value()
+            } else {
+                String::new()
             };
             options.insert(option.path.require_ident()?.to_string(), value);
             Ok(())

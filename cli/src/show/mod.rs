@@ -30,9 +30,10 @@ pub fn table(heads: &[&str], colours: bool) -> Table {
         .set_content_arrangement(ContentArrangement::Dynamic)
         .set_width(COLUMNS_MAX)
         .set_header(heads.iter().map(Cell::new));
-    match colours {
-        true => table.enforce_styling(),
-        false => table.force_no_tty(),
+    if colours {
+        table.enforce_styling()
+    } else {
+        table.force_no_tty()
     };
     table
 }

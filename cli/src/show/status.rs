@@ -62,10 +62,7 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
         parts.push(texts.join("\n"));
     }
     parts.extend(owners(&status.owners));
-    parts.push(match view.partitions {
-        true => partitions(&status.topics, view),
-        false => topics(&status.topics, view),
-    });
+    parts.push(if view.partitions { partitions(&status.topics, view) } else { topics(&status.topics, view) });
     parts.extend(outdated(status));
     parts.extend(catch_up(status));
     parts.extend(

@@ -27,12 +27,13 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// allowed, because no GET changes anything.
 pub async fn protect(request: Request, next: Next) -> Response {
     let is_safe = matches!(*request.method(), Method::GET | Method::HEAD);
-    let mut response = match is_safe || is_same_origin(request.headers()) {
-        true => next.run(request).await,
-        false => rejected(
+    let mut response = if is_safe || is_same_origin(request.headers()) {
+        next.run(request).await
+    } else {
+        rejected(
             "The form was sent by another site.",
             "open the console itself, and repeat the action there; a proxy without TLS must forward the `Host` header unchanged",
-        ),
+        )
     };
     let headers = [
         (header::CONTENT_SECURITY_POLICY, POLICY),

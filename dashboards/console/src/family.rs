@@ -200,9 +200,10 @@ impl Family {
 
     pub fn lag(&self) -> Cell {
         let lags: Option<Vec<i64>> = self.status.topics.iter().map(TopicStatus::lag_ms).collect();
-        match self.status.topics.is_empty() && self.is_running {
-            true => Cell::soft("no topics"),
-            false => self.lag_of(lags.and_then(|lags| lags.into_iter().max())),
+        if self.status.topics.is_empty() && self.is_running {
+            Cell::soft("no topics")
+        } else {
+            self.lag_of(lags.and_then(|lags| lags.into_iter().max()))
         }
     }
 

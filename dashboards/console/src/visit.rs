@@ -92,12 +92,13 @@ impl FromRequest<Arc<Console>> for Submission {
         let body = Bytes::from_request(Request::from_parts(parts, body), console).await;
         let form = Fields::parse(&body.map_err(IntoResponse::into_response)?);
         // `blake3::Hash` compares in constant time.
-        match blake3::hash(form.get("csrf").as_bytes()) == blake3::hash(visit.csrf.as_bytes()) {
-            true => Ok(Submission { visit, form }),
-            false => Err(access::rejected(
+        if blake3::hash(form.get("csrf").as_bytes()) == blake3::hash(visit.csrf.as_bytes()) {
+            Ok(Submission { visit, form })
+        } else {
+            Err(access::rejected(
                 "The form does not belong to your session, so nothing was changed.",
                 "reload the page, and repeat the action",
-            )),
+            ))
         }
     }
 }

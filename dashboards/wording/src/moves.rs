@@ -207,10 +207,8 @@ impl Attempt {
             Some(state) => (Tone::Caution, format!("in progress: {}", sentence::state(state))),
         };
         let alarmed = shown.resumed.iter().any(|seen| seen.tone == Tone::Bad);
-        (shown.tone, shown.ended) = match alarmed {
-            true => (Tone::Bad, format!("{ended}, with alarms")),
-            false => (tone, ended),
-        };
+        (shown.tone, shown.ended) =
+            if alarmed { (Tone::Bad, format!("{ended}, with alarms")) } else { (tone, ended) };
         shown
     }
 }

@@ -110,15 +110,14 @@ fn link(body: &Body) -> Option<String> {
         ),
         Body::ProducersChanged { verb, side, because: why, ends, pause_ms, .. } => {
             let paused = pause_ms.map(|ms| format!(", after a pause of {}", millis(ms))).unwrap_or_default();
-            match why.is_empty() {
-                true => format!(
+            if why.is_empty() {
+                format!(
                     "{} of the producers: they now write to the {side}, starting at equal end offsets in {}{paused}",
                     verb_word(*verb),
                     plural(ends.len() as i64, "partition")
-                ),
-                false => {
-                    format!("{} of the producers: {why}; they write to the {side}", verb_word(*verb))
-                }
+                )
+            } else {
+                format!("{} of the producers: {why}; they write to the {side}", verb_word(*verb))
             }
         }
         _ => return None,
@@ -138,9 +137,10 @@ fn access(acls: &[String], users: &[String], without_password: &[String], extra:
             found.push(format!("{what}: {}", names.join(", ")));
         }
     }
-    match found.is_empty() {
-        true => "the ACLs of both clusters are equal".to_owned(),
-        false => format!("access compared; {}", found.join("; ")),
+    if found.is_empty() {
+        "the ACLs of both clusters are equal".to_owned()
+    } else {
+        format!("access compared; {}", found.join("; "))
     }
 }
 
@@ -237,9 +237,10 @@ fn group(body: &Body) -> Option<String> {
             basis.filter(|basis| !basis.is_ordinary()).map(|basis| format!(" ({basis})")).unwrap_or_default()
         ),
         Body::Straggler { group, topic, partition, expected, seen, members } => {
-            let who = match members.is_empty() {
-                true => "by an unknown client".to_owned(),
-                false => format!("by {}", names(members)),
+            let who = if members.is_empty() {
+                "by an unknown client".to_owned()
+            } else {
+                format!("by {}", names(members))
             };
             format!(
                 "{group} committed despite the fence: {topic}-{partition} is at offset {seen} instead of {expected}, \
@@ -442,9 +443,10 @@ fn gate_counts(gates: &[GateRecord]) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict == Verdict::Pass).count();
     let not: Vec<_> =
         gates.iter().filter(|gate| gate.verdict != Verdict::Pass).map(|gate| gate.gate.as_str()).collect();
-    match not.is_empty() {
-        true => format!("{passed} passed"),
-        false => format!("{passed} passed; not passed: {}", not.join(", ")),
+    if not.is_empty() {
+        format!("{passed} passed")
+    } else {
+        format!("{passed} passed; not passed: {}", not.join(", "))
     }
 }
 
@@ -453,9 +455,10 @@ pub fn stopped(evicted: &[MemberTrace], held: &[MemberTrace]) -> String {
     if !held.is_empty() {
         return format!("{} held: {}", plural(held.len() as i64, "member"), names(held));
     }
-    match evicted.is_empty() {
-        true => "no member had to be evicted".into(),
-        false => format!("{} evicted: {}", plural(evicted.len() as i64, "member"), names(evicted)),
+    if evicted.is_empty() {
+        "no member had to be evicted".into()
+    } else {
+        format!("{} evicted: {}", plural(evicted.len() as i64, "member"), names(evicted))
     }
 }
 

@@ -108,10 +108,8 @@ impl Drop for Threads {
 
 /// Linux has a nice value per thread. Where it cannot be set, bulk work competes with everything else.
 fn lower_priority() {
-    let lowered = getpriority_process(Some(gettid())).and_then(|own| match own < NICE {
-        true => setpriority_process(Some(gettid()), NICE),
-        false => Ok(()),
-    });
+    let lowered = getpriority_process(Some(gettid()))
+        .and_then(|own| if own < NICE { setpriority_process(Some(gettid()), NICE) } else { Ok(()) });
     if let Err(error) = lowered {
         tracing::debug!(%error, "cannot lower the priority of threads for bulk work");
     }

@@ -40,9 +40,8 @@ const BODY: &str = "towpath probe";
 /// The guarantee that the store lacks, or the request that failed.
 pub async fn probe(store: &Arc<dyn ObjectStore>, env: &Env) -> Result<(), StoreError> {
     retry(env, RetryPolicy::within(RETRY_TOTAL), || async {
-        probe_once(store, env).await.map_err(|error| match is_transient(&error) {
-            true => Failure::Transient(error),
-            false => Failure::Permanent(error),
+        probe_once(store, env).await.map_err(|error| {
+            if is_transient(&error) { Failure::Transient(error) } else { Failure::Permanent(error) }
         })
     })
     .await

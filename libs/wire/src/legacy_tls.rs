@@ -47,9 +47,10 @@ pub fn certified_key(
     key: PrivateKeyDer<'static>,
 ) -> Result<CertifiedKey, Error> {
     let certified = CertifiedKey::new(chain, default_provider().key_provider.load_private_key(key)?);
-    match certified.key.public_key() == Some(public_key(certified.end_entity_cert()?)?) {
-        true => Ok(certified),
-        false => Err(InconsistentKeys::KeyMismatch.into()),
+    if certified.key.public_key() == Some(public_key(certified.end_entity_cert()?)?) {
+        Ok(certified)
+    } else {
+        Err(InconsistentKeys::KeyMismatch.into())
     }
 }
 
@@ -116,11 +117,10 @@ impl<V: ?Sized> LegacyVerifier<V> {
         let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(other)?;
         let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
         let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
-        match algorithms
-            .any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok())
-        {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+        if algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 

@@ -228,9 +228,12 @@ impl<O> OperationView<O> {
 
     /// The steps that are kept, each with its zero-based number.
     pub fn numbered_steps(&self) -> impl Iterator<Item = (u64, &StepSeen)> {
-        self.steps.iter().enumerate().map(|(index, step)| match index < STEPS_FIRST_KEPT {
-            true => (index as u64, step),
-            false => (index as u64 + self.steps_dropped, step),
+        self.steps.iter().enumerate().map(|(index, step)| {
+            if index < STEPS_FIRST_KEPT {
+                (index as u64, step)
+            } else {
+                (index as u64 + self.steps_dropped, step)
+            }
         })
     }
 }

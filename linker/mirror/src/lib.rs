@@ -532,9 +532,10 @@ impl Mirror {
                 .or_insert_with(|| {
                     let (queue, queued) = mpsc::channel(CHUNKS_QUEUED_MAX);
                     let (mirror, stop) = (self.clone(), stop.child_token());
-                    match self.produces() {
-                        false => tasks.spawn(appender::run(mirror, route, queued, stop.clone())),
-                        true => tasks.spawn(producer::run(mirror, route, queued, stop.clone())),
+                    if self.produces() {
+                        tasks.spawn(producer::run(mirror, route, queued, stop.clone()))
+                    } else {
+                        tasks.spawn(appender::run(mirror, route, queued, stop.clone()))
                     };
                     (queue, stop)
                 })

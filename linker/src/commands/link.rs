@@ -17,15 +17,16 @@ use crate::supervisor::activate::short_hash;
 pub(super) fn not_mirrored(checked: &Checked, request: &Request) -> Option<CommandResult<()>> {
     let (what, grants) = describe_missing(checked.missing.iter().filter(|missing| missing.stops_link()))?;
     let family = &checked.file.plan.family;
-    let (exit_code, problem) = match request.dry_run {
-        true => (exit::FAILED, Problem::new(format!("not everything would be mirrored: {what}"), grants)),
-        false => (
+    let (exit_code, problem) = if request.dry_run {
+        (exit::FAILED, Problem::new(format!("not everything would be mirrored: {what}"), grants))
+    } else {
+        (
             exit::RUNNING,
             Problem::new(
                 format!("the plan is active, but not everything is mirrored yet: {what}"),
                 format!("{grants}; mirroring then starts automatically, see `towpath status {family}`"),
             ),
-        ),
+        )
     };
     Some(CommandResult { exit_code, problem: Some(problem), overrides: Vec::new(), outcome: None })
 }

@@ -274,9 +274,10 @@ impl Connect {
 
     async fn get<T: DeserializeOwned>(&self, path: &[&str]) -> Result<Option<T>, LinkerError> {
         let response = self.send(Method::GET, path, None).await?;
-        match response.status == StatusCode::NOT_FOUND && response.json["error_code"].is_u64() {
-            true => Ok(None),
-            false => self.rest.parse(response).map(Some),
+        if response.status == StatusCode::NOT_FOUND && response.json["error_code"].is_u64() {
+            Ok(None)
+        } else {
+            self.rest.parse(response).map(Some)
         }
     }
 

@@ -129,9 +129,12 @@ impl Preflight<'_> {
                 ),
             ));
         }
-        let on_new = new.map(|new| match creates {
-            true => create(&new, restore),
-            false => format!("on the {to}, {}", new.set_state(connector, restore)),
+        let on_new = new.map(|new| {
+            if creates {
+                create(&new, restore)
+            } else {
+                format!("on the {to}, {}", new.set_state(connector, restore))
+            }
         });
         let changes = old.map(|_| stop).into_iter().chain(on_new);
         Ok(changes.map(|change| format!("before Strimzi's operator resumes: {change}")).collect())

@@ -59,14 +59,10 @@ impl<'a> Pace<'a> {
     pub fn may_fetch(&self) -> Result<(), ClientError> {
         let message = || Some("the scan has stopped fetching, because the brokers throttle it".to_owned());
         let code = ResponseError::ThrottlingQuotaExceeded;
-        match self.back_offs > BACK_OFFS_MAX {
-            true => Err(ClientError::Kafka {
-                api: "Fetch",
-                subject: "records".to_owned(),
-                code,
-                message: message(),
-            }),
-            false => Ok(()),
+        if self.back_offs > BACK_OFFS_MAX {
+            Err(ClientError::Kafka { api: "Fetch", subject: "records".to_owned(), code, message: message() })
+        } else {
+            Ok(())
         }
     }
 

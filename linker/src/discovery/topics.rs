@@ -300,9 +300,10 @@ impl Scan<'_> {
     pub(super) fn permitted(&mut self, topics: &Topics, need: Need) -> Vec<String> {
         let mut names = Vec::new();
         for (name, topic) in topics.iter().filter(|(_, topic)| topic.is_examined()) {
-            match topic.allowed.may(need.operation) {
-                true => names.push(name.clone()),
-                false => self.gaps.denied(need, Resource::Topic(name.clone())),
+            if topic.allowed.may(need.operation) {
+                names.push(name.clone())
+            } else {
+                self.gaps.denied(need, Resource::Topic(name.clone()))
             }
         }
         names

@@ -31,9 +31,10 @@ pub(super) fn compare(
         );
     }
     let bound = format!("{server} is within {} s of this machine", most_ms / 1_000 + 1);
-    match most_ms <= SKEW_MAX_MS {
-        true => subject.pass("clock", bound),
-        false => subject.unknown("clock", format!("{bound}; the measurement is not more precise"), FIX),
+    if most_ms <= SKEW_MAX_MS {
+        subject.pass("clock", bound)
+    } else {
+        subject.unknown("clock", format!("{bound}; the measurement is not more precise"), FIX)
     }
 }
 

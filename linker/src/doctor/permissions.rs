@@ -68,9 +68,10 @@ async fn findings(
     let finding = |missing: &CheckedPermission| {
         let message =
             format!("{} lacks {} ({})", missing.principal, missing.permission.what, missing.right.purpose);
-        match missing.stops_link() {
-            true => subject.fail(CHECK, message, &missing.permission.grant),
-            false => subject.warn(CHECK, message, &missing.permission.grant),
+        if missing.stops_link() {
+            subject.fail(CHECK, message, &missing.permission.grant)
+        } else {
+            subject.warn(CHECK, message, &missing.permission.grant)
         }
     };
     let mut checks: Vec<Check> = missing.iter().map(finding).collect();

@@ -348,10 +348,7 @@ pub fn running(shared: &HandlerState, family: &str) -> Result<Arc<Running>, Refu
 
 /// 404 for a family that was never linked. For any other, the verb itself says what is wrong.
 pub(super) fn known(shared: &HandlerState, family: &str) -> Result<(), Refusal> {
-    match shared.service.was_linked(family) {
-        true => Ok(()),
-        false => running(shared, family).map(drop),
-    }
+    if shared.service.was_linked(family) { Ok(()) } else { running(shared, family).map(drop) }
 }
 
 /// A refusal about a family that was never linked is a 404.

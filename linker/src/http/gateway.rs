@@ -82,9 +82,10 @@ impl Gateway {
         let Ok(response) = self.routes.clone().oneshot(request).await;
         let is_success = response.status().is_success();
         let body = to_bytes(response.into_body(), usize::MAX).await.map_err(bug)?;
-        match is_success {
-            true => serde_json::from_slice(&body).map_err(bug),
-            false => Err(serde_json::from_slice::<ErrorDocument>(&body).map_err(bug)?.error),
+        if is_success {
+            serde_json::from_slice(&body).map_err(bug)
+        } else {
+            Err(serde_json::from_slice::<ErrorDocument>(&body).map_err(bug)?.error)
         }
     }
 }

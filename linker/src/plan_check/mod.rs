@@ -379,10 +379,7 @@ impl PlanChecker {
     async fn reach(&self, name: &str, side: Side) -> Result<Cluster, LinkerError> {
         retry(&self.env, RetryPolicy::within(REACH_MAX), || async {
             Cluster::connect(&self.config, name, side, &self.env).await.map_err(|error| {
-                match error.is_unreachable() {
-                    true => Failure::Transient(error),
-                    false => Failure::Permanent(error),
-                }
+                if error.is_unreachable() { Failure::Transient(error) } else { Failure::Permanent(error) }
             })
         })
         .await

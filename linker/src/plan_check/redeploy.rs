@@ -97,9 +97,10 @@ async fn blocks_change(
             .map(|_| Obstacle { reason, fix: format!("roll the group back, or {cutover}") }));
     }
     let state = at_target.describe().await?;
-    let (count, effect, fix) = match group.is_rolling() {
-        true => (held(&state) as usize, "start", "stop the held instances"),
-        false => (forwarded(&state).len(), "stop", "redeploy with the source's bootstrap.servers"),
+    let (count, effect, fix) = if group.is_rolling() {
+        (held(&state) as usize, "start", "stop the held instances")
+    } else {
+        (forwarded(&state).len(), "stop", "redeploy with the source's bootstrap.servers")
     };
     Ok((count > 0).then(|| Obstacle {
         reason: format!("{} on the target would {effect} consuming", format_count(count, "instance")),

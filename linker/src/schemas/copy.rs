@@ -201,10 +201,7 @@ impl Copier {
         } else {
             self.verified_ids.entry(subject.to_owned()).or_default();
         }
-        match target.is_importing(subject, true).await? {
-            true => Ok(()),
-            false => target.begin_import(subject).await,
-        }
+        if target.is_importing(subject, true).await? { Ok(()) } else { target.begin_import(subject).await }
     }
 
     /// Whether the target's version is the copy of one that the source has since deleted permanently.

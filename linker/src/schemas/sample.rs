@@ -203,9 +203,10 @@ impl Sampler {
             let cursor =
                 state.cursors.entry(id.clone()).or_insert(Cursor { unsampled: start..start, pass: 0 });
             cursor.unsampled = cursor.unsampled.start.clamp(start.min(*end), *end)..*end;
-            match cursor.unsampled.is_empty() {
-                true => cursor.pass = state.passes,
-                false => due.push((id.clone(), cursor.clone())),
+            if cursor.unsampled.is_empty() {
+                cursor.pass = state.passes
+            } else {
+                due.push((id.clone(), cursor.clone()))
             }
         }
         due.sort_by_key(|(_, cursor)| cursor.pass);

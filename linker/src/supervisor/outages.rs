@@ -116,12 +116,11 @@ impl ClusterWatch {
     ) {
         loop {
             super::pins::pin_cluster(&self.config, &self.journal, cluster);
-            let change = match self.used_clusters().contains(cluster) {
-                true => self.reachability.ask(cluster).await,
-                false => {
-                    self.reachability.forget(cluster).await;
-                    None
-                }
+            let change = if self.used_clusters().contains(cluster) {
+                self.reachability.ask(cluster).await
+            } else {
+                self.reachability.forget(cluster).await;
+                None
             };
             let outages = self.outages();
             match change {

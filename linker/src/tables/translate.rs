@@ -169,9 +169,12 @@ fn check_direct_writes(
     let is_copying = link.mirrors_both_ways();
     let are_abandoned = request.allows(Risk::Strays) && !is_copying;
     let waiting = link.mirror.strays_waiting().into_iter().find(|(id, written_to, offsets)| {
-        next.get(id).is_some_and(|offset| match *written_to == side {
-            true => offsets.start < *offset && !are_abandoned,
-            false => link.translator.repeated(side, id, *offset).is_some(),
+        next.get(id).is_some_and(|offset| {
+            if *written_to == side {
+                offsets.start < *offset && !are_abandoned
+            } else {
+                link.translator.repeated(side, id, *offset).is_some()
+            }
         })
     });
     let Some((id, written_to, _)) = waiting else { return Ok(()) };
@@ -226,9 +229,10 @@ pub(super) async fn by_saved_maps(
                 planned.unmirrored += u64::try_from(uncopied).unwrap_or(0);
                 // After the end of the map, the destination's records may be copies or records of its own
                 // producers.
-                match offset > known[side] && end > known[side.other()] {
-                    true => (mapping.position(side, known[side]), true),
-                    false => (mapping.position(side, offset), mapping.repeated(side, offset).is_some()),
+                if offset > known[side] && end > known[side.other()] {
+                    (mapping.position(side, known[side]), true)
+                } else {
+                    (mapping.position(side, offset), mapping.repeated(side, offset).is_some())
                 }
             }
         };

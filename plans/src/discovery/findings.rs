@@ -382,9 +382,10 @@ impl<'a> Findings<'a> {
         let has_ids = |topic: &TopicFacts| topic.schema_ids.as_ref().is_some_and(|ids| !ids.is_empty());
         let uses_schemas = topics.iter().any(|topic| topic.role != TopicRole::Streams && has_ids(topic));
         found.add( Schemas, if uses_schemas { Warning } else { Note }, having(&has_ids),
-            match uses_schemas {
-true => "records begin with schema IDs, which must resolve to the same schemas for the target's consumers",
-false => "internal topics of Kafka Streams have schema IDs, or binary data that resembles them",
+            if uses_schemas {
+"records begin with schema IDs, which must resolve to the same schemas for the target's consumers"
+} else {
+"internal topics of Kafka Streams have schema IDs, or binary data that resembles them"
 },
             "keep using the same registry; or set `schema_registry` for both clusters in the service configuration, and \
              `schemas: copy` in the plan",
@@ -443,15 +444,16 @@ false => "internal topics of Kafka Streams have schema IDs, or binary data that 
             "give its consumers a group.id, and copy the committed offsets to the new group",
         );
         if family.groups.is_empty() {
-            let (what, remedy) = match sees_all_groups {
-                true => (
+            let (what, remedy) = if sees_all_groups {
+                (
                     "no consumer group consumes these topics",
                     "ask the owners for consumers without a group, which Kafka does not show; delete topics that are unused",
-                ),
-                false => (
+                )
+            } else {
+                (
                     "no visible consumer group consumes these topics",
                     "treat the topics as consumed until all groups are visible",
-                ),
+                )
             };
             found.add(
                 NoConsumer,

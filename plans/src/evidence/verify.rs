@@ -132,9 +132,10 @@ fn read_header(text: &str) -> Result<BundleHeader, Broken> {
     let line = Line::parse(rest).map_err(broken)?;
     let header: BundleHeader = serde_json::from_str(&line.json)
         .map_err(|error| broken(format!("the header cannot be parsed: {error}")))?;
-    match header.key.is_some() == header.signature.is_some() {
-        true => Ok(header),
-        false => Err(broken("it has only one of key and signature".into())),
+    if header.key.is_some() == header.signature.is_some() {
+        Ok(header)
+    } else {
+        Err(broken("it has only one of key and signature".into()))
     }
 }
 

@@ -52,12 +52,8 @@ impl Evaluator<'_> {
                 "no ACL on the {from} names a consumer: the consumers are super users, or \
                  allow.everyone.if.no.acl.found is set"
             );
-            return match arriving.is_empty() {
-                false => {
-                    let reason = format!("{unnamed}; on the {to}, {} may consume", arriving.join(", "));
-                    Finding::of(Verdict::Pass, observed, reason, "")
-                }
-                true => Finding::fail(
+            return if arriving.is_empty() {
+                Finding::fail(
                     observed,
                     format!("{unnamed}; on the {to}, no principal may consume"),
                     match to {
@@ -72,7 +68,10 @@ impl Evaluator<'_> {
                             plan.source
                         ),
                     },
-                ),
+                )
+            } else {
+                let reason = format!("{unnamed}; on the {to}, {} may consume", arriving.join(", "));
+                Finding::of(Verdict::Pass, observed, reason, "")
             };
         }
         let (mut reasons, mut fixes) = (Vec::new(), Vec::new());
@@ -99,16 +98,15 @@ impl Evaluator<'_> {
             }
             return finding;
         }
-        match other_logins.is_empty() {
-            true => Finding::pass(observed),
-            false => {
-                let who = other_logins.join(", ");
-                let reason = format!(
-                    "the ACLs allow access; neither cluster reports how these principals authenticate, which does \
+        if other_logins.is_empty() {
+            Finding::pass(observed)
+        } else {
+            let who = other_logins.join(", ");
+            let reason = format!(
+                "the ACLs allow access; neither cluster reports how these principals authenticate, which does \
                      not block the move: {who}"
-                );
-                Finding::of(Verdict::Pass, observed, reason, "")
-            }
+            );
+            Finding::of(Verdict::Pass, observed, reason, "")
         }
     }
 }

@@ -243,16 +243,17 @@ impl CapacityObserved {
         let (load @ ProducerLoad { client, partition, bytes_per_s, .. }, limit) = self.tightest()?;
         let (rate, sustained) = (format_size(*bytes_per_s), format_size(limit));
         let observed = format!("{rate}/s of {sustained}/s in {partition}; {}", self.acknowledgements()?);
-        let finding = match *bytes_per_s <= limit {
-            true => Finding::pass(observed),
-            false => Finding::fail(
+        let finding = if *bytes_per_s <= limit {
+            Finding::pass(observed)
+        } else {
+            Finding::fail(
                 observed,
                 format!(
                     "{client} writes {rate}/s to {partition}, but could sustain only {sustained}/s on the target"
                 ),
                 format!("{}; or pass --accept capacity if its batches can grow", self.throughput_fix(load)),
             )
-            .offering(Risk::Capacity),
+            .offering(Risk::Capacity)
         };
         let (requests, batch_bytes) = load.assumed_window();
         let limit = format!("the rate with an assumed {requests} × {} in flight", format_size(batch_bytes));

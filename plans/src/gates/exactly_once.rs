@@ -103,9 +103,10 @@ impl Evaluator<'_> {
                 rejected.join(", ")
             );
             let family = rejected.first().and_then(|topic| seen.mirrored.get(*topic)).unwrap_or(&plan.family);
-            let fix = match application.target_has_linked_transactions {
-                true => format!("move the application with its output: towpath cutover {family} --producers"),
-                false => format!("upgrade the broker of {enters}, and restart the linking service"),
+            let fix = if application.target_has_linked_transactions {
+                format!("move the application with its output: towpath cutover {family} --producers")
+            } else {
+                format!("upgrade the broker of {enters}, and restart the linking service")
             };
             return Finding::fail(observed, reason, fix);
         }

@@ -311,9 +311,10 @@ fn target_rights(plan: &Plan, is_kafka: bool) -> Vec<Right> {
     let mut rights = Vec::new();
     for topic in plan.topics.iter().map(topic_resource) {
         let on_topic = |stage, operations, purpose| Right::new(stage, topic.clone(), operations, purpose);
-        let (mirrors, changes): (&[Operation], &[Operation]) = match is_kafka {
-            true => (&[Create, Describe, DescribeConfigs, Read, Write], &[Alter, AlterConfigs, Delete]),
-            false => (&[Create, Describe, DescribeConfigs, Read], &[Alter, AlterConfigs]),
+        let (mirrors, changes): (&[Operation], &[Operation]) = if is_kafka {
+            (&[Create, Describe, DescribeConfigs, Read, Write], &[Alter, AlterConfigs, Delete])
+        } else {
+            (&[Create, Describe, DescribeConfigs, Read], &[Alter, AlterConfigs])
         };
         rights.extend([
             on_topic(Stage::Link, mirrors, "manage and compare the mirror topic"),

@@ -92,9 +92,10 @@ impl Evaluator<'_> {
                 );
                 // A member that has just begun commits within seconds.
                 let live = seen.members.as_ref().is_some_and(|members| members.value.live > 0);
-                return match live {
-                    true => Finding::catching_up(observed, reason, fix),
-                    false => Finding::fail(observed, reason, fix),
+                return if live {
+                    Finding::catching_up(observed, reason, fix)
+                } else {
+                    Finding::fail(observed, reason, fix)
                 };
             }
         };
@@ -105,17 +106,18 @@ impl Evaluator<'_> {
 impl std::fmt::Display for OutsideObserved {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { topic, partition, offset, log_start, high_watermark } = self;
-        match offset < log_start {
-            true => write!(
+        if offset < log_start {
+            write!(
                 f,
                 "{topic}-{partition}: offsets {offset} to {} were deleted before the move, and the group had not \
                  consumed them",
                 log_start - 1
-            ),
-            false => write!(
+            )
+        } else {
+            write!(
                 f,
                 "{topic}-{partition}: committed offset {offset} is past the end offset {high_watermark}"
-            ),
+            )
         }
     }
 }

@@ -286,13 +286,14 @@ fn permissions(all: &[Permission]) -> Gate {
     let observed = Permission::summary(all);
     let listed =
         |of: fn(&Permission) -> &str| missing.iter().map(|right| of(right)).collect::<Vec<_>>().join("; ");
-    let finding = match missing.is_empty() {
-        true => Finding::pass(observed),
-        false => Finding::fail(
+    let finding = if missing.is_empty() {
+        Finding::pass(observed)
+    } else {
+        Finding::fail(
             observed,
             format!("missing: {}", listed(|right| &right.what)),
             listed(|right| &right.grant),
-        ),
+        )
     };
     finding.gate(GateName::Permissions, "every permission to write in both directions".into())
 }

@@ -254,9 +254,10 @@ impl FromStr for Acceptance {
             let names: Vec<String> = RISKS.iter().map(RiskSpec::usage).collect();
             return Err(format!("only these can be accepted: {}", names.join(", ")));
         };
-        match spec.value.is_some() == value.is_some() {
-            true => Ok(Acceptance { risk: spec.risk, value: value.map(str::to_owned) }),
-            false => Err(format!("write it as {}", spec.usage())),
+        if spec.value.is_some() == value.is_some() {
+            Ok(Acceptance { risk: spec.risk, value: value.map(str::to_owned) })
+        } else {
+            Err(format!("write it as {}", spec.usage()))
         }
     }
 }

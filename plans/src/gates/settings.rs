@@ -22,14 +22,15 @@ impl Evaluator<'_> {
                     format_count(more, "more difference")
                 ));
             }
-            match differences.is_empty() {
-                true => Finding::pass("no difference"),
-                false => Finding::of(
+            if differences.is_empty() {
+                Finding::pass("no difference")
+            } else {
+                Finding::of(
                     Verdict::Pass,
                     differences.join("; "),
                     "config differences do not block a move",
                     "",
-                ),
+                )
             }
         })
     }

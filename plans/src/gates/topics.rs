@@ -115,9 +115,10 @@ fn finding(plan: &Plan, group: &GroupPlan, mut seen: TopicsObserved) -> Finding 
         ),
         NeededState::Ready => {
             let found = if topics.is_empty() { "none found" } else { topics.as_str() };
-            match seen.unchecked.is_empty() {
-                true => Finding::pass(found),
-                false => Finding::pass(format!("{found}; not checked: {}", seen.unchecked.join(", "))),
+            if seen.unchecked.is_empty() {
+                Finding::pass(found)
+            } else {
+                Finding::pass(format!("{found}; not checked: {}", seen.unchecked.join(", ")))
             }
         }
     }

@@ -167,9 +167,10 @@ async fn measure(mut contender: Contender) -> Result<Column> {
         ensure!(!led.is_empty(), "broker {victim} leads no partition");
         // This client has no connection to the victim.
         let (probe, began) = (connect(&witness).await?, env.elapsed());
-        match freezes {
-            true => contender.freeze(victim)?,
-            false => contender.kill(victim).await?,
+        if freezes {
+            contender.freeze(victim)?
+        } else {
+            contender.kill(victim).await?
         }
         let has_moved = async || Ok(led_by(&[victim], &probe).await?.is_empty().then_some(()));
         wait::until("other leaders", STEP_MAX, has_moved).await?;

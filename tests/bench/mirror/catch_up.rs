@@ -33,9 +33,12 @@ pub struct Figures {
 
 /// MirrorMaker 2 to a new Apache Kafka broker, and Towpath to a new bundled broker.
 pub async fn to_bundled_broker(source: &mut Kafka, options: &Options) -> Result<Measured> {
-    let target = async |is_towpath| match is_towpath {
-        true => Target::broker(&[]).await,
-        false => Target::kafka(&std::env::temp_dir(), &options.kafka).await,
+    let target = async |is_towpath| {
+        if is_towpath {
+            Target::broker(&[]).await
+        } else {
+            Target::kafka(&std::env::temp_dir(), &options.kafka).await
+        }
     };
     let cells = compare(source, options, target).await?;
     let about = format!("{} MirrorMaker 2 writes to one Apache Kafka broker. {METHOD}", describe(options));
@@ -83,9 +86,10 @@ async fn compare(
                 continue;
             }
             let target = target(is_towpath).await?;
-            let mut contender = match is_towpath {
-                true => Contender::service(source, target, TOPIC).await?,
-                false => Contender::mirror_maker(source, target, TOPIC, Some(&options.codec))?,
+            let mut contender = if is_towpath {
+                Contender::service(source, target, TOPIC).await?
+            } else {
+                Contender::mirror_maker(source, target, TOPIC, Some(&options.codec))?
             };
             let figures = measure(&mut contender, source_id, &written).await.context(contender.name)?;
             if !options.json {

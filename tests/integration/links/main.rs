@@ -183,9 +183,10 @@ async fn a_decided_pause_or_resume_is_carried_out_whatever_becomes_of_its_eviden
             sides.service.pause(FAMILY, &request()).await.unwrap().ended().await;
         }
         spoil_evidence(&sides);
-        let operation = match resumes {
-            false => sides.service.pause(FAMILY, &request()).await.unwrap(),
-            true => sides.service.resume(FAMILY, Vec::new(), &request()).await.unwrap(),
+        let operation = if resumes {
+            sides.service.resume(FAMILY, Vec::new(), &request()).await.unwrap()
+        } else {
+            sides.service.pause(FAMILY, &request()).await.unwrap()
         };
         let ended = operation.ended().await;
         assert_eq!(ended.exit_code, Some(exit::UNKNOWN), "{ended:#?}");

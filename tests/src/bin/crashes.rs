@@ -113,9 +113,10 @@ async fn run_and_print(
 }
 
 fn print(outcome: &(impl Display + Serialize), json: bool) -> Result<()> {
-    match json {
-        true => println!("{}", serde_json::to_string(outcome)?),
-        false => print!("{outcome}"),
+    if json {
+        println!("{}", serde_json::to_string(outcome)?)
+    } else {
+        print!("{outcome}")
     }
     Ok(())
 }

@@ -263,9 +263,10 @@ impl World<'_> {
             log.extend(state.events.iter().map(|(number, event)| (*number, name.as_str(), event.clone())));
         }
         log.sort_by_key(|(number, ..)| *number);
-        let (records, repeats) = match step.renumbered {
-            true => check_repeats(&by_marks(&log), step.repeats, &step.evicted)?,
-            false => check_repeats(&log, step.repeats, &step.evicted)?,
+        let (records, repeats) = if step.renumbered {
+            check_repeats(&by_marks(&log), step.repeats, &step.evicted)?
+        } else {
+            check_repeats(&log, step.repeats, &step.evicted)?
         };
         if repeats > 0 {
             self.note(&format!("{repeats} repeats of {records} records"));

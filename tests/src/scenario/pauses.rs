@@ -30,9 +30,10 @@ impl World<'_> {
                 );
                 continue;
             }
-            let times = match self.nodes.contains_key(name) {
-                true => self.processors.times(name),
-                false => self.consumer(name)?.take_times(),
+            let times = if self.nodes.contains_key(name) {
+                self.processors.times(name)
+            } else {
+                self.consumer(name)?.take_times()
             };
             for (partition, at_ms) in times {
                 series.entry(("", partition)).or_default().push((at_ms, name));

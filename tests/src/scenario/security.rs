@@ -147,9 +147,10 @@ impl Security {
         // Kafka 2.8 accepts a key without a password only inline.
         let inline = |kind| std::fs::read_to_string(self.file(name, kind)).map(|pem| pem.replace('\n', " "));
         let (key, chain, ca) = (inline("key")?, inline("pem")?, self.file("ca", "pem"));
-        let authorizer = match options.has_zookeeper() {
-            true => "kafka.security.authorizer.AclAuthorizer",
-            false => "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        let authorizer = if options.has_zookeeper() {
+            "kafka.security.authorizer.AclAuthorizer"
+        } else {
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
         };
         let properties: &[(&str, &str)] = &[
             (

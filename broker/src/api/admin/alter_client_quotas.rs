@@ -25,9 +25,12 @@ pub async fn handle(
     let mut seen = BTreeSet::new();
     let mut checked = Vec::with_capacity(request.entries.len());
     for asked in &request.entries {
-        checked.push(alteration(asked).and_then(|altered| match seen.insert(altered.entity.clone()) {
-            true => Ok(altered),
-            false => Err(invalid("the request lists this entity twice")),
+        checked.push(alteration(asked).and_then(|altered| {
+            if seen.insert(altered.entity.clone()) {
+                Ok(altered)
+            } else {
+                Err(invalid("the request lists this entity twice"))
+            }
         }));
     }
     let valid: Vec<&QuotasAltered> = checked.iter().flatten().collect();
@@ -121,11 +124,10 @@ fn check_address(text: &str) -> Result<(), ApiError> {
         )));
     };
     let usual = address.to_canonical().to_string();
-    match usual == text {
-        true => Ok(()),
-        false => {
-            Err(invalid(format!("{text:?} is not the canonical form of the address; fix: write {usual}")))
-        }
+    if usual == text {
+        Ok(())
+    } else {
+        Err(invalid(format!("{text:?} is not the canonical form of the address; fix: write {usual}")))
     }
 }
 
@@ -151,8 +153,5 @@ fn limit(quota: Quota, asked: &OpData) -> Result<PerSecond, ApiError> {
             asked.value.fract() == 0.0
         }
     };
-    match is_whole {
-        true => Ok(limit),
-        false => Err(invalid(format!("{name} cannot be a fractional value"))),
-    }
+    if is_whole { Ok(limit) } else { Err(invalid(format!("{name} cannot be a fractional value"))) }
 }

@@ -67,9 +67,8 @@ async fn delete(
     }
     // As in Kafka, either right will do.
     let deletes_all = access.allows(Operation::Delete, Resource::CLUSTER);
-    let check = |operation, name: &str| match deletes_all {
-        true => Ok(()),
-        false => access.check(operation, Resource::topic(name)),
+    let check = |operation, name: &str| {
+        if deletes_all { Ok(()) } else { access.check(operation, Resource::topic(name)) }
     };
     let topic = match &asked.name {
         Some(name) if !asked.topic_id.is_nil() => {

@@ -38,10 +38,7 @@ pub async fn handle(
         permission: request.permission_type,
     };
     let texts = [request.resource_name_filter, request.principal_filter, request.host_filter];
-    let filter = match broker.authorizer.is_on() {
-        true => filter(types, texts),
-        false => Err(no_authorizer()),
-    };
+    let filter = if broker.authorizer.is_on() { filter(types, texts) } else { Err(no_authorizer()) };
     match filter {
         Ok(filter) => {
             DescribeAclsResponse::default().with_error_message(None).with_resources(describe(broker, &filter))

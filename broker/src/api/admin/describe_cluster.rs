@@ -42,8 +42,9 @@ pub async fn handle(
         .with_cluster_id(StrBytes::from_string(image.cluster_id.clone()))
         .with_controller_id(routing.controller())
         .with_brokers(brokers.collect())
-        .with_cluster_authorized_operations(match request.include_cluster_authorized_operations {
-            true => cluster_operations(&broker.authorizer.access(ctx, "DescribeCluster")),
-            false => OPERATIONS_NOT_REQUESTED,
+        .with_cluster_authorized_operations(if request.include_cluster_authorized_operations {
+            cluster_operations(&broker.authorizer.access(ctx, "DescribeCluster"))
+        } else {
+            OPERATIONS_NOT_REQUESTED
         })
 }

@@ -27,12 +27,11 @@ pub async fn handle(
 ) -> DescribeTopicPartitionsResponse {
     let access = broker.authorizer.access(ctx, "DescribeTopicPartitions");
     let image = broker.metadata.image();
-    let mut names: Vec<String> = match request.topics.is_empty() {
-        true => {
-            let names = image.topics_by_name.keys();
-            names.filter(|name| access.allows(Operation::Describe, Resource::topic(name))).cloned().collect()
-        }
-        false => request.topics.iter().map(|topic| topic.name.to_string()).collect(),
+    let mut names: Vec<String> = if request.topics.is_empty() {
+        let names = image.topics_by_name.keys();
+        names.filter(|name| access.allows(Operation::Describe, Resource::topic(name))).cloned().collect()
+    } else {
+        request.topics.iter().map(|topic| topic.name.to_string()).collect()
     };
     request.topics.iter().for_each(|topic| broker.topic_uses.requested(&image, ctx, &topic.name));
     names.sort_unstable();

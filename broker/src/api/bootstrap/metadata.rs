@@ -57,9 +57,10 @@ pub async fn handle(
         .with_cluster_id(Some(StrBytes::from_string(image.cluster_id.clone())))
         .with_controller_id(routing.controller())
         .with_topics(topics)
-        .with_cluster_authorized_operations(match request.include_cluster_authorized_operations {
-            true => cluster_operations(&access),
-            false => OPERATIONS_NOT_REQUESTED,
+        .with_cluster_authorized_operations(if request.include_cluster_authorized_operations {
+            cluster_operations(&access)
+        } else {
+            OPERATIONS_NOT_REQUESTED
         })
 }
 
@@ -183,9 +184,10 @@ impl View<'_> {
     }
 
     fn operations(&self, topic: &str) -> i32 {
-        match self.shows_operations {
-            true => self.access.operations(Resource::topic(topic)),
-            false => OPERATIONS_NOT_REQUESTED,
+        if self.shows_operations {
+            self.access.operations(Resource::topic(topic))
+        } else {
+            OPERATIONS_NOT_REQUESTED
         }
     }
 

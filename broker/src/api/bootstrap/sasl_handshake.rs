@@ -30,8 +30,9 @@ pub async fn handle(
         login.fail();
         return response.with_error_code(ResponseError::UnsupportedSaslMechanism.code());
     };
-    match login.begin(*mechanism, version == 0) {
-        true => response,
-        false => response.with_error_code(ResponseError::IllegalSaslState.code()),
+    if login.begin(*mechanism, version == 0) {
+        response
+    } else {
+        response.with_error_code(ResponseError::IllegalSaslState.code())
     }
 }

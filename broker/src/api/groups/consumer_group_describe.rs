@@ -40,9 +40,10 @@ pub async fn handle(
         let described = describe(broker, ctx, &access, &id).await.unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code()).with_error_message(error.text())
         });
-        let operations = match request.include_authorized_operations && described.error_code == 0 {
-            true => access.operations(Resource::group(&id)),
-            false => OPERATIONS_NOT_REQUESTED,
+        let operations = if request.include_authorized_operations && described.error_code == 0 {
+            access.operations(Resource::group(&id))
+        } else {
+            OPERATIONS_NOT_REQUESTED
         };
         groups.push(described.with_group_id(id).with_authorized_operations(operations));
     }

@@ -31,9 +31,10 @@ pub async fn handle(
     let mut groups = Vec::new();
     for id in request.groups {
         let described = describe(broker, ctx, &access, version, id).await;
-        let operations = match request.include_authorized_operations && described.error_code == 0 {
-            true => access.operations(Resource::group(&described.group_id)),
-            false => OPERATIONS_NOT_REQUESTED,
+        let operations = if request.include_authorized_operations && described.error_code == 0 {
+            access.operations(Resource::group(&described.group_id))
+        } else {
+            OPERATIONS_NOT_REQUESTED
         };
         groups.push(described.with_authorized_operations(operations));
     }

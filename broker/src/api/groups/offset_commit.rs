@@ -49,14 +49,13 @@ pub async fn handle(
     };
     // The coordinator hears of no commit that is refused altogether.
     let refused = group.is_err() || !allowed.is_empty() && allowed.iter().all(Result::is_err);
-    let results = match refused {
-        true => Vec::new(),
-        false => {
-            broker.groups.await_loaded(&request.group_id).await;
-            match Forwarder::of(broker, ctx, &request.group_id) {
-                Some(forwarder) => Box::pin(forwarder.commit(commit)).await,
-                None => broker.groups.commit(&request.group_id, commit).await,
-            }
+    let results = if refused {
+        Vec::new()
+    } else {
+        broker.groups.await_loaded(&request.group_id).await;
+        match Forwarder::of(broker, ctx, &request.group_id) {
+            Some(forwarder) => Box::pin(forwarder.commit(commit)).await,
+            None => broker.groups.commit(&request.group_id, commit).await,
         }
     };
     let mut results = results.into_iter();

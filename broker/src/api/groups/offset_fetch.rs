@@ -148,9 +148,10 @@ fn fields(value: Option<OffsetRecord>) -> (i64, i32, Option<StrBytes>) {
 }
 
 fn error_code(unstable: &Unstable, topic: &str, index: i32) -> i16 {
-    match !unstable.is_empty() && unstable.contains(&(topic.to_owned(), index)) {
-        true => ResponseError::UnstableOffsetCommit.code(),
-        false => 0,
+    if !unstable.is_empty() && unstable.contains(&(topic.to_owned(), index)) {
+        ResponseError::UnstableOffsetCommit.code()
+    } else {
+        0
     }
 }
 

@@ -55,17 +55,19 @@ pub async fn handle(broker: &BrokerState, ctx: &ClientContext) -> DescribeBroker
             bytes_in_per_s: load.map(|load| load.bytes_in),
             bytes_out_per_s: load.map(|load| load.bytes_out),
             load: load.map(|load| load.weight),
-            wal: match id == own {
-                true => broker.wal_status(),
-                false => broker.cluster.as_ref().and_then(|cluster| cluster.wal_status(id)),
+            wal: if id == own {
+                broker.wal_status()
+            } else {
+                broker.cluster.as_ref().and_then(|cluster| cluster.wal_status(id))
             },
             failing_jobs: match &broker.cluster {
                 Some(cluster) if id != own => cluster.failing_jobs(id),
                 _ => broker.metadata.jobs().failing(),
             },
-            record_bytes: match id == own {
-                true => Some(broker.zones.traffic.record_bytes()),
-                false => broker.cluster.as_ref().and_then(|cluster| cluster.record_bytes(id)),
+            record_bytes: if id == own {
+                Some(broker.zones.traffic.record_bytes())
+            } else {
+                broker.cluster.as_ref().and_then(|cluster| cluster.record_bytes(id))
             },
         }
     });

@@ -25,9 +25,10 @@ pub async fn handle(
     let is_follower = access.allows(Operation::ClusterAction, Resource::CLUSTER);
     let image = broker.metadata.image();
     let topics = request.topics.into_iter().map(|topic| {
-        let allowed = match is_follower {
-            true => Ok(()),
-            false => access.check(Operation::Describe, Resource::topic(&topic.topic)),
+        let allowed = if is_follower {
+            Ok(())
+        } else {
+            access.check(Operation::Describe, Resource::topic(&topic.topic))
         };
         let partitions = topic.partitions.iter().map(|asked| {
             let found = allowed.and_then(|()| end(broker, &image, &topic.topic, asked));

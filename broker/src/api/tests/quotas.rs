@@ -70,9 +70,10 @@ async fn described(
             format!("{parts}{}={}", entry.values[0].key.as_str(), entry.values[0].value)
         });
         // Those of the strict filter are among the others.
-        match strict {
-            false => shown.extend(entries),
-            true => shown.extend(entries.map(|entry| format!("strict {entry}"))),
+        if strict {
+            shown.extend(entries.map(|entry| format!("strict {entry}")))
+        } else {
+            shown.extend(entries)
         }
     }
     shown

@@ -153,9 +153,10 @@ async fn a_topic_is_created_automatically_only_if_broker_and_client_allow_it() {
             .with_topics(Some(Vec::from([asked])))
             .with_allow_auto_topic_creation(allowed_there);
         let topic = client.call(9, &request).await.unwrap().topics.remove(0);
-        match allowed_here && allowed_there {
-            true => assert_eq!((topic.error_code, topic.partitions.len()), (0, 1)),
-            false => assert_eq!(topic.error_code, ResponseError::UnknownTopicOrPartition.code()),
+        if allowed_here && allowed_there {
+            assert_eq!((topic.error_code, topic.partitions.len()), (0, 1))
+        } else {
+            assert_eq!(topic.error_code, ResponseError::UnknownTopicOrPartition.code())
         }
         broker.stop().await;
     }

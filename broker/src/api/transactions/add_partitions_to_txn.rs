@@ -35,9 +35,8 @@ pub async fn handle(
             .and_then(|()| partition_count(broker, ctx, version, &image, &topic.name));
         for index in &topic.partitions {
             partitions.push((topic.name.as_str(), *index));
-            checks.push(writable.and_then(|count| match (0..count).contains(index) {
-                true => Ok(()),
-                false => Err(ResponseError::UnknownTopicOrPartition),
+            checks.push(writable.and_then(|count| {
+                if (0..count).contains(index) { Ok(()) } else { Err(ResponseError::UnknownTopicOrPartition) }
             }));
         }
     }
@@ -45,9 +44,10 @@ pub async fn handle(
         let from = requester(ctx, id, request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
         let has_mirror =
             topics.iter().any(|topic| image.topic(&topic.name).is_some_and(|topic| topic.link().is_some()));
-        for_response(match has_mirror {
-            true => broker.transactions.add_forwarded(from, &partitions).await,
-            false => broker.transactions.add_partitions(from, &partitions).await,
+        for_response(if has_mirror {
+            broker.transactions.add_forwarded(from, &partitions).await
+        } else {
+            broker.transactions.add_partitions(from, &partitions).await
         })?
     } else {
         Err(ResponseError::OperationNotAttempted)

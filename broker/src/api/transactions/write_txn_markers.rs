@@ -34,10 +34,11 @@ pub async fn handle(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let access = broker.authorizer.access(ctx, "WriteTxnMarkers");
-    let allowed = match access.allows(Operation::Alter, Resource::CLUSTER) {
-        true => Ok(()),
+    let allowed = if access.allows(Operation::Alter, Resource::CLUSTER) {
+        Ok(())
+    } else {
         // A link pads a partition whose source is ahead.
-        false => access.check(Operation::ClusterAction, Resource::CLUSTER).or_else(|_| access.check_link()),
+        access.check(Operation::ClusterAction, Resource::CLUSTER).or_else(|_| access.check_link())
     };
     // All markers are queued before any is awaited, so that they share syncs.
     let mut queued: Vec<Queued> = Vec::new();

@@ -192,9 +192,10 @@ impl ClassicGroup {
     /// joined.
     pub(super) fn sync_idle(&mut self, input: &SyncInput) -> Option<SyncResult> {
         let member = self.members.get(&input.member_id)?;
-        let is_idle = match self.held {
-            true => member.is_idle || member.may_own_partitions,
-            false => member.is_idle && input.generation == self.generation,
+        let is_idle = if self.held {
+            member.is_idle || member.may_own_partitions
+        } else {
+            member.is_idle && input.generation == self.generation
         };
         if !is_idle {
             return None;

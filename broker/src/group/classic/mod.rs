@@ -244,9 +244,10 @@ impl ClassicGroup {
         self.keep_alive(now, member_id);
         // A member that was held knows the current generation, but has owned no partition in it.
         let was_held = self.is_new_member(member_id);
-        match was_held || self.state == State::CompletingRebalance {
-            true => Err(ResponseError::RebalanceInProgress),
-            false => Ok(()),
+        if was_held || self.state == State::CompletingRebalance {
+            Err(ResponseError::RebalanceInProgress)
+        } else {
+            Ok(())
         }
     }
 

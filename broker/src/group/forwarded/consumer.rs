@@ -123,9 +123,10 @@ impl Forwarder<'_> {
         }
         self.announce_client().await;
         response.interval_ms =
-            response.interval_ms.min(match self.change(|group, now, _| group.expects_switch(now)) {
-                true => MOVING_INTERVAL_MS,
-                false => u64::from(self.broker.groups.inner.config.linked_heartbeat_interval_ms),
+            response.interval_ms.min(if self.change(|group, now, _| group.expects_switch(now)) {
+                MOVING_INTERVAL_MS
+            } else {
+                u64::from(self.broker.groups.inner.config.linked_heartbeat_interval_ms)
             });
         Ok(response)
     }

@@ -120,10 +120,15 @@ impl Forwarder<'_> {
     /// `None` unless this broker's own coordinator has the member.
     fn subscription_of(&self, group: &Group, member_id: &str) -> Option<Subscribed> {
         match &group.consumer {
-            Some(consumer) => consumer.members().get(member_id).map(|member| match member.is_classic() {
-                true => Ok(member.metadata.topic_names.clone()),
-                false => self
-                    .consumer_topics(member.metadata.topic_names.clone(), member.metadata.regex.as_deref()),
+            Some(consumer) => consumer.members().get(member_id).map(|member| {
+                if member.is_classic() {
+                    Ok(member.metadata.topic_names.clone())
+                } else {
+                    self.consumer_topics(
+                        member.metadata.topic_names.clone(),
+                        member.metadata.regex.as_deref(),
+                    )
+                }
             }),
             None => {
                 let member = group.classic.members().find(|member| member.id == member_id);

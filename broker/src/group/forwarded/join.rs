@@ -123,9 +123,10 @@ impl Forwarder<'_> {
                 input.member_id.clear();
             }
         }
-        *roster_id = match input.member_id.is_empty() {
-            true => self.broker.groups.new_member_id(input),
-            false => input.member_id.clone(),
+        *roster_id = if input.member_id.is_empty() {
+            self.broker.groups.new_member_id(input)
+        } else {
+            input.member_id.clone()
         };
         roster.members.extend(earlier.map(|member| (roster_id.clone(), member)));
         let member = roster.record_activity(self.ctx, now, roster_id, input.instance_id.as_deref());

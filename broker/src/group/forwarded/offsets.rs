@@ -31,9 +31,10 @@ const ADMIN_CLIENT_PREFIX: &str = "adminclient-";
 impl Forwarder<'_> {
     /// Returns one result for each offset, in their order.
     pub async fn commit(&self, mut commit: Commit) -> Vec<Result<(), E>> {
-        let side = match commit.member_id.is_empty() || commit.generation < 0 {
-            true => self.choose(|group, now, _| self.side_of_memberless(group, now)).await,
-            false => self.choose(|group, _, _| group.side_of(&commit.member_id)).await,
+        let side = if commit.member_id.is_empty() || commit.generation < 0 {
+            self.choose(|group, now, _| self.side_of_memberless(group, now)).await
+        } else {
+            self.choose(|group, _, _| group.side_of(&commit.member_id)).await
         };
         match side {
             Side::Target | Side::Rejoin => self.broker.groups.commit(self.group_id(), commit).await,

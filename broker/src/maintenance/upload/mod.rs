@@ -353,9 +353,10 @@ impl Uploader {
             other => matches!(other, Entry::HandoffsAbsorbed(_)),
         });
         loop {
-            let proposed = match may_be_batched {
-                true => self.shared.metadata.propose_commit(object, entries.clone()).await,
-                false => self.shared.metadata.propose_all(entries.clone()).await,
+            let proposed = if may_be_batched {
+                self.shared.metadata.propose_commit(object, entries.clone()).await
+            } else {
+                self.shared.metadata.propose_all(entries.clone()).await
             };
             match proposed {
                 Ok(_) => return true,

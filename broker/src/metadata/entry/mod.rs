@@ -432,8 +432,5 @@ impl Rejection {
 }
 
 fn partition_limit_fix(asked: &i32) -> &'static str {
-    match *asked > PARTITIONS_MAX {
-        true => "spread the records over several topics",
-        false => "request at least one",
-    }
+    if *asked > PARTITIONS_MAX { "spread the records over several topics" } else { "request at least one" }
 }

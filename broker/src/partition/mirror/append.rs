@@ -114,13 +114,12 @@ impl Partition {
     }
 
     fn compaction(&self, is_compacted: bool) -> Compaction {
-        let here_below = match is_compacted {
+        let here_below = if is_compacted {
             // A pass removes records before it advances `compacted_to`, and only uploaded ones.
-            true => self.state.lock().uploaded_end,
-            false => {
-                let image = self.shared.metadata.image();
-                image.partition(self.name.topic_id, self.name.index).map_or(0, |held| held.compacted_to)
-            }
+            self.state.lock().uploaded_end
+        } else {
+            let image = self.shared.metadata.image();
+            image.partition(self.name.topic_id, self.name.index).map_or(0, |held| held.compacted_to)
         };
         Compaction { at_source: is_compacted, here_below }
     }

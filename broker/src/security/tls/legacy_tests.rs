@@ -63,9 +63,10 @@ const AUTHORITY: Recipe = Recipe { is_authority: true, ..V3 };
 impl Recipe {
     fn issue(self, common_name: &str, issuer: Option<&Identity>) -> Identity {
         let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap();
-        let key = match self.has_rsa_key {
-            true => PKey::from_rsa(Rsa::generate(2_048).unwrap()).unwrap(),
-            false => PKey::from_ec_key(EcKey::generate(&curve).unwrap()).unwrap(),
+        let key = if self.has_rsa_key {
+            PKey::from_rsa(Rsa::generate(2_048).unwrap()).unwrap()
+        } else {
+            PKey::from_ec_key(EcKey::generate(&curve).unwrap()).unwrap()
         };
         let mut name = X509NameBuilder::new().unwrap();
         name.append_entry_by_nid(Nid::COMMONNAME, common_name).unwrap();

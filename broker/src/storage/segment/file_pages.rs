@@ -174,9 +174,8 @@ impl FilePages {
                 _ => SegmentError::Store { object: SegmentStore::segment_key(self.object), reason },
             }
         });
-        let checked = read.and_then(|bytes| match page.is_valid(&bytes) {
-            true => Ok(bytes),
-            false => Err(checksum_mismatch(self.object, &page)),
+        let checked = read.and_then(|bytes| {
+            if page.is_valid(&bytes) { Ok(bytes) } else { Err(checksum_mismatch(self.object, &page)) }
         });
         let bytes = checked.inspect_err(|error| {
             tracing::error!(%error, "cannot send a segment from its file; the next fetch returns the error");

@@ -59,9 +59,10 @@ pub(super) async fn run(plans: &[Plan], config: &ServiceConfig, arguments: &Argu
             format!("the families {} and {} move between different clusters", first.family, other.family);
         return Err(Problem::new(message, "run the command once for each pair of clusters").into());
     }
-    let mut changes = match arguments.deny {
-        true => vec![denials(plans, config, arguments).await?],
-        false => allowances(plans, config, arguments).await?,
+    let mut changes = if arguments.deny {
+        vec![denials(plans, config, arguments).await?]
+    } else {
+        allowances(plans, config, arguments).await?
     };
     for Change { administrator, acls, .. } in &mut changes {
         for existing in &administrator.acls {
@@ -97,15 +98,16 @@ pub(super) async fn run(plans: &[Plan], config: &ServiceConfig, arguments: &Argu
             ));
         }
     }
-    let next = match arguments.deny {
-        true => format!(
+    let next = if arguments.deny {
+        format!(
             "towpath complete {}",
             Vec::from_iter(plans.iter().map(|plan| shell_word(&plan.family))).join(" ")
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "towpath migrate {}",
             Vec::from_iter(arguments.files.iter().map(|file| path_argument(file))).join(" ")
-        ),
+        )
     };
     let next = arguments
         .group

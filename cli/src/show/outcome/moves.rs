@@ -43,10 +43,7 @@ pub(super) fn verdict_of(view: &ReceivedOperation, moves: &[&GroupOutcome]) -> S
 /// `GROUP, GROUP WHAT`, or that there was nothing to do.
 pub(super) fn sentence<'a>(groups: impl Iterator<Item = &'a str>, what: &str) -> String {
     let names: Vec<&str> = groups.collect();
-    match names.is_empty() {
-        true => "nothing to do".to_owned(),
-        false => format!("{} {what}", names.join(", ")),
-    }
+    if names.is_empty() { "nothing to do".to_owned() } else { format!("{} {what}", names.join(", ")) }
 }
 
 pub(super) fn has_moved(one: &GroupOutcome) -> bool {

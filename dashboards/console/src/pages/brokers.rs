@@ -40,9 +40,10 @@ fn cards(name: &str, observed: &ObservedBrokers, now_ms: i64) -> Vec<Card> {
     let is_stale = observed.error.is_some() || now_ms - at_ms > STALE_AFTER_MS;
     let findings = brokers::findings(status);
     let tone = if status.offline_partitions.is_empty() { Tone::Caution } else { Tone::Bad };
-    let badge = match is_stale {
-        true => Cell::badge(Tone::Stale, "out of date"),
-        false => Cell::badge(if findings.is_empty() { Tone::Good } else { tone }, brokers::summary(status)),
+    let badge = if is_stale {
+        Cell::badge(Tone::Stale, "out of date")
+    } else {
+        Cell::badge(if findings.is_empty() { Tone::Good } else { tone }, brokers::summary(status))
     };
     let notices = findings.iter().map(|finding| {
         Notice::new(tone, capitalized(&finding.message)).fix(finding.fix().unwrap_or_default())

@@ -455,9 +455,10 @@ impl Page<'_> {
             let may_commit_late = (facts.uses_consumer_protocol || facts.stops_at_once)
                 && !facts.keeps_idle_producers
                 && !facts.is_streams;
-            effects.push(match facts.is_fenced || may_commit_late {
-true => "The move fences your transactional producers, which aborts their open transactions. Restart them before a rollback.".into(),
-false => "The move fences a producer only if its transaction stays open. Restart held instances before their transactional IDs expire (7 days by default).".into(),
+            effects.push(if facts.is_fenced || may_commit_late {
+"The move fences your transactional producers, which aborts their open transactions. Restart them before a rollback.".into()
+} else {
+"The move fences a producer only if its transaction stays open. Restart held instances before their transactional IDs expire (7 days by default).".into()
 });
         }
         if facts.is_transactional || facts.is_streams || !facts.writes.is_empty() {

@@ -50,9 +50,12 @@ impl Request<'_> {
 
 /// Percent-encodes all but the unreserved characters of RFC 3986.
 fn encoded(value: &str) -> String {
-    let byte = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let byte = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
     };
     value.bytes().map(byte).collect()
 }

@@ -36,9 +36,10 @@ impl Buffers {
 
     /// Freezes a filled buffer. It becomes spare when the last slice of the result is dropped.
     pub(super) fn freeze(&'static self, buffer: BytesMut) -> Bytes {
-        match (STEP_BYTES..=BUFFER_BYTES_MAX).contains(&buffer.capacity()) {
-            true => Bytes::from_owner(Borrowed { buffer, from: self }),
-            false => buffer.freeze(),
+        if (STEP_BYTES..=BUFFER_BYTES_MAX).contains(&buffer.capacity()) {
+            Bytes::from_owner(Borrowed { buffer, from: self })
+        } else {
+            buffer.freeze()
         }
     }
 }

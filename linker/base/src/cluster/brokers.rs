@@ -32,11 +32,10 @@ pub async fn describe(client: &Client, side: Side) -> Result<BrokersStatus, Link
         client.metadata::<&str>(&[]).await.map_err(LinkerError::cluster(side, "describe the brokers"))?;
     }
     if !client.supports(DESCRIBE_BROKERS, 0) {
-        return Err(match client.supports(MIRROR_APPEND, 0) {
-            true => {
-                failed("this version of the bundled broker does not report its status", "upgrade the broker")
-            }
-            false => failed("the broker is not a Towpath broker", "specify the address of a bundled broker"),
+        return Err(if client.supports(MIRROR_APPEND, 0) {
+            failed("this version of the bundled broker does not report its status", "upgrade the broker")
+        } else {
+            failed("the broker is not a Towpath broker", "specify the address of a bundled broker")
         });
     }
     let response =

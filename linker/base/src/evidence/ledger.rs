@@ -112,9 +112,12 @@ impl Ledger {
             }
             let first = tail.head().entries == 0;
             let (at_ms, clusters) = (spec.env.now_ms(), spec.clusters.clone());
-            let line = tail.draft(|chain| match first {
-                true => vec![chain.open(at_ms, &spec.signer, clusters)],
-                false => vec![chain.append(at_ms, None, Body::ClustersSeen { clusters })],
+            let line = tail.draft(|chain| {
+                if first {
+                    vec![chain.open(at_ms, &spec.signer, clusters)]
+                } else {
+                    vec![chain.append(at_ms, None, Body::ClustersSeen { clusters })]
+                }
             });
             if log.append_at(tail.slots(), payload(&line)).await? == Appended::Written {
                 tail.take(&line)?;
@@ -269,10 +272,7 @@ impl Ledger {
                 }
             }
         }
-        match tail.head() == end {
-            true => Ok(tail),
-            false => Err(inner.gone(end.entries.saturating_sub(1)).into()),
-        }
+        if tail.head() == end { Ok(tail) } else { Err(inner.gone(end.entries.saturating_sub(1)).into()) }
     }
 
     /// Exports the chain as a bundle for an auditor, signed up to its end.
@@ -418,10 +418,7 @@ impl Inner {
 
     fn check_ownership(&self) -> Result<(), LinkerError> {
         self.spec.ownership.check()?;
-        match self.superseded.load(Ordering::Acquire) {
-            true => Err(self.superseded()),
-            false => Ok(()),
-        }
+        if self.superseded.load(Ordering::Acquire) { Err(self.superseded()) } else { Ok(()) }
     }
 
     fn superseded(&self) -> LinkerError {

@@ -130,9 +130,10 @@ impl Recorded {
             }
             _ => return,
         };
-        match is_rolled_back {
-            true => self.rolled_back.insert((family.clone(), part)),
-            false => self.rolled_back.remove(&(family.clone(), part)),
+        if is_rolled_back {
+            self.rolled_back.insert((family.clone(), part))
+        } else {
+            self.rolled_back.remove(&(family.clone(), part))
         };
     }
 }

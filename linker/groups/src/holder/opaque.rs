@@ -40,11 +40,12 @@ const GENERATION_INTERVAL: Duration = Duration::from_secs(600);
 pub fn opaque_assignor(description: &Members) -> Option<String> {
     // KafkaJS, whose assignors are spelled this way, ignores that data, and would run out of retries in an
     // open rebalance.
-    match !description.protocol.ends_with("Assigner")
+    if !description.protocol.ends_with("Assigner")
         && description.live.iter().any(|member| member.has_opaque_assignment)
     {
-        true => Some(description.protocol.clone()),
-        false => description.fence.iter().chain(&description.live).find_map(held_assignor).map(str::to_owned),
+        Some(description.protocol.clone())
+    } else {
+        description.fence.iter().chain(&description.live).find_map(held_assignor).map(str::to_owned)
     }
 }
 

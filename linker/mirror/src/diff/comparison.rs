@@ -333,13 +333,14 @@ impl Comparison {
                 report(index, Compared::Expired(OffsetRange { from, to: start }));
             }
         }
-        match any {
-            true => Ok(()),
-            false => Err(LinkerError::Answer {
+        if any {
+            Ok(())
+        } else {
+            Err(LinkerError::Answer {
                 side,
                 problem: "cannot read an offset that is within the log on both clusters".into(),
                 fix: "check the family's partitions with kafka-get-offsets on both clusters".into(),
-            }),
+            })
         }
     }
 }

@@ -126,11 +126,12 @@ impl Inspector<'_> {
             return Ok(outcomes);
         }
         let rest = OffsetRange { from, to: range.to };
-        let (source, target) = match from == range.from && (compacted || !finding.differences.is_empty()) {
-            true => combined(pairs)?,
+        let (source, target) = if from == range.from && (compacted || !finding.differences.is_empty()) {
+            combined(pairs)?
+        } else {
             // The digests are computed again, because they include expired records, or because no difference
             // explains them.
-            false => self.run_on_both_sides(id, rest, jobs::digest_whole).await?,
+            self.run_on_both_sides(id, rest, jobs::digest_whole).await?
         };
         if !compacted && source != target && finding.differences.is_empty() {
             return Err(changed_during_read_error(id, rest));
@@ -234,9 +235,10 @@ impl Inspector<'_> {
     /// Fails unless both sides have reached offset `to`. A shorter log is lagging, which is not a difference.
     async fn check_both_reach(&self, id: &TopicPartition, to: i64) -> Result<(), SideError> {
         let env = &self.comparison.spec.env;
-        let (end, wait) = match self.comparison.reads_committed {
-            true => (OffsetSpec::ReadCommittedLatest, OPEN_TRANSACTION_TIMEOUT),
-            false => (OffsetSpec::Latest, Duration::ZERO),
+        let (end, wait) = if self.comparison.reads_committed {
+            (OffsetSpec::ReadCommittedLatest, OPEN_TRANSACTION_TIMEOUT)
+        } else {
+            (OffsetSpec::Latest, Duration::ZERO)
         };
         let until = env.elapsed() + wait;
         let (source, target) = loop {

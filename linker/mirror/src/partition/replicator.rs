@@ -686,9 +686,10 @@ impl Next {
             return FetchOutcome::Nothing;
         }
         self.empty_alone += 1;
-        match self.empty_alone >= EMPTY_ALONE_MAX {
-            true => FetchOutcome::Gap { end: self.empty_below },
-            false => FetchOutcome::Nothing,
+        if self.empty_alone >= EMPTY_ALONE_MAX {
+            FetchOutcome::Gap { end: self.empty_below }
+        } else {
+            FetchOutcome::Nothing
         }
     }
 }

@@ -152,9 +152,12 @@ impl Session {
     fn forget(&mut self) -> Vec<ForgottenTopic> {
         let mut topics: HashMap<String, ForgottenTopic> = HashMap::new();
         for (id, known) in self.known.extract_if(|_, known| known.last_request_round != self.round) {
-            let topic = topics.entry(id.topic).or_insert_with_key(|name| match self.by_id {
-                true => ForgottenTopic::default().with_topic_id(known.topic_id),
-                false => ForgottenTopic::default().with_topic(topic_name(name)),
+            let topic = topics.entry(id.topic).or_insert_with_key(|name| {
+                if self.by_id {
+                    ForgottenTopic::default().with_topic_id(known.topic_id)
+                } else {
+                    ForgottenTopic::default().with_topic(topic_name(name))
+                }
             });
             topic.partitions.push(id.partition);
         }
@@ -183,9 +186,10 @@ impl Session {
         let unread = response.throttle_time_ms > 0 && response.responses.is_empty();
         let mut partition_responses = Vec::with_capacity(self.known.len());
         for topic in response.responses {
-            let name = match self.by_id {
-                true => self.names.get(&topic.topic_id).cloned(),
-                false => Some(topic.topic.to_string()),
+            let name = if self.by_id {
+                self.names.get(&topic.topic_id).cloned()
+            } else {
+                Some(topic.topic.to_string())
             };
             let Some(name) = name else { continue };
             let mut id = TopicPartition::new(name, 0);
@@ -243,9 +247,10 @@ impl<'a> RequestTopics<'a> {
     fn add(&mut self, wanted: &Wanted<'a>) {
         let name = wanted.id.topic.as_str();
         let index = *self.indexes.entry(name).or_insert_with(|| {
-            self.topics.push(match self.by_id {
-                true => FetchTopic::default().with_topic_id(wanted.topic_id),
-                false => FetchTopic::default().with_topic(topic_name(name)),
+            self.topics.push(if self.by_id {
+                FetchTopic::default().with_topic_id(wanted.topic_id)
+            } else {
+                FetchTopic::default().with_topic(topic_name(name))
             });
             self.topics.len() - 1
         });

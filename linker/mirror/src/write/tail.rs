@@ -168,9 +168,10 @@ impl Mirror {
         let mut checks = Vec::new();
         for one in &resting {
             let id = &one.replicator.id;
-            let end = match one.flight.is_unknown {
-                true => appended.get(id).and(appended.get(id).max(readable.get(id))),
-                false => readable.get(id).filter(|end| **end > one.from),
+            let end = if one.flight.is_unknown {
+                appended.get(id).and(appended.get(id).max(readable.get(id)))
+            } else {
+                readable.get(id).filter(|end| **end > one.from)
             };
             checks.extend(end.map(|end| self.reconcile_tail(one, side, *end)));
         }

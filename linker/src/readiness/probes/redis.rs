@@ -65,9 +65,10 @@ impl RedisProbe {
                 pipeline.cmd("ASKING").ignore();
             }
             pipeline.add_command(command.clone());
-            let result = match is_asked {
-                true => pipeline.query_async(&mut connection).await.map(|(value,)| value),
-                false => command.query_async(&mut connection).await,
+            let result = if is_asked {
+                pipeline.query_async(&mut connection).await.map(|(value,)| value)
+            } else {
+                command.query_async(&mut connection).await
             };
             let error: RedisError = match result {
                 Ok(value) => return Ok(value),

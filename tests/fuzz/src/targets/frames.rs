@@ -64,9 +64,10 @@ pub fn run(data: &[u8]) -> bool {
     let [side, key, version, rest @ ..] = data else { return false };
     let (request, key, version) = (side & 1 == 0, i16::from(*key), i16::from(*version));
     let body = if *side < 128 { rest.to_vec() } else { shaped(request, key, version, rest) };
-    let passes = match request {
-        true => check_request(key, version, &body, BUDGET_BYTES).is_ok(),
-        false => check_response(key, version, &body, BUDGET_BYTES).is_ok(),
+    let passes = if request {
+        check_request(key, version, &body, BUDGET_BYTES).is_ok()
+    } else {
+        check_response(key, version, &body, BUDGET_BYTES).is_ok()
     };
     if passes {
         let api = APIS.iter().find(|api| api.key == key).expect("APIS lists every API of the guard");
@@ -96,9 +97,10 @@ fn shaped(request: bool, key: i16, version: i16, entropy: &[u8]) -> Vec<u8> {
         count += 1;
         u64::from(*rest.next().unwrap_or(&0)).wrapping_mul(257).wrapping_add(count)
     };
-    let shape = match request {
-        true => sample::request(key, version, &mut random),
-        false => sample::response(key, version, &mut random),
+    let shape = if request {
+        sample::request(key, version, &mut random)
+    } else {
+        sample::response(key, version, &mut random)
     };
     let mut body = shape.unwrap_or_default();
     for mutation in mutations.chunks_exact(3) {

@@ -139,9 +139,10 @@ fn issue(request: &str) -> (u16, String) {
         Some("/encoded") => has_secret(&format!("{SECRET}%2B")),
         _ => has_secret(SECRET) || request.contains("&client_assertion="),
     };
-    match is_valid {
-        true => (200, json!({ "access_token": token(), "expires_in": 3_600 }).to_string()),
-        false => (401, json!({ "error": "invalid_client" }).to_string()),
+    if is_valid {
+        (200, json!({ "access_token": token(), "expires_in": 3_600 }).to_string())
+    } else {
+        (401, json!({ "error": "invalid_client" }).to_string())
     }
 }
 

@@ -98,12 +98,11 @@ fn feed_at(table: &str, row: i64) -> Vec<Value> {
 /// The service's folder has its log, its journal and its evidence.
 fn assert_no_secret(folder: &Path) {
     for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-        match path.is_dir() {
-            true => assert_no_secret(&path),
-            false => {
-                let bytes = std::fs::read(&path).unwrap_or_default();
-                assert!(!String::from_utf8_lossy(&bytes).contains(PASSWORD), "{}", path.display());
-            }
+        if path.is_dir() {
+            assert_no_secret(&path)
+        } else {
+            let bytes = std::fs::read(&path).unwrap_or_default();
+            assert!(!String::from_utf8_lossy(&bytes).contains(PASSWORD), "{}", path.display());
         }
     }
 }

@@ -57,14 +57,10 @@ impl<M: Model> Server<M> {
             let Query(query) = Query::try_from_uri(&uri).unwrap();
             let path: Vec<&str> = uri.path().split('/').filter(|segment| !segment.is_empty()).collect();
             let body = serde_json::from_slice(&body).unwrap_or_default();
-            let response = match headers.get("authorization").is_some_and(|value| value == AUTHORIZATION) {
-                true => shared.lock().handle(Request {
-                    method: method.as_str(),
-                    path: &path,
-                    query: &query,
-                    body,
-                }),
-                false => error(401, "Unauthorized"),
+            let response = if headers.get("authorization").is_some_and(|value| value == AUTHORIZATION) {
+                shared.lock().handle(Request { method: method.as_str(), path: &path, query: &query, body })
+            } else {
+                error(401, "Unauthorized")
             };
             let latency = shared.lock().latency();
             towpath_env::Env::real().sleep(latency).await;

@@ -44,9 +44,8 @@ pub async fn handle(
     let access = broker.authorizer.access(ctx, "CreateTopics");
     // As in Kafka, either right will do.
     let creates_all = access.allows(Operation::Create, Resource::CLUSTER);
-    let check = |name: &str| match creates_all {
-        true => Ok(()),
-        false => access.check(Operation::Create, Resource::topic(name)),
+    let check = |name: &str| {
+        if creates_all { Ok(()) } else { access.check(Operation::Create, Resource::topic(name)) }
     };
     let mut times_named = HashMap::new();
     for topic in &request.topics {
@@ -90,12 +89,13 @@ fn hide_others(broker: &BrokerState, access: &Access, name: &str, refused: ApiEr
     let is_hidden = |other: &str| !access.allows(Operation::Describe, Resource::topic(other));
     let hides = refused.error == ResponseError::InvalidTopicException
         && image.colliding_topic(name).is_some_and(is_hidden);
-    match hides {
-        true => ApiError::new(
+    if hides {
+        ApiError::new(
             refused.error,
             "the name collides with an existing topic that differs only in '.' and '_'",
-        ),
-        false => refused,
+        )
+    } else {
+        refused
     }
 }
 
@@ -173,10 +173,7 @@ async fn create(
     let image = partition_limits::validate(broker, &Entry::TopicCreated(entry.clone()))?;
     // As in Kafka, what is only validated counts too, and what is refused for another reason does not.
     broker.quotas.mutate(ctx, partitions as usize, version >= STRICT_QUOTA_VERSION)?;
-    match validate_only {
-        true => created(&image, &entry),
-        false => propose(broker, entry).await,
-    }
+    if validate_only { created(&image, &entry) } else { propose(broker, entry).await }
 }
 
 fn entry(

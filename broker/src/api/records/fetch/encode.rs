@@ -83,9 +83,10 @@ impl Output {
             self.tail.put_i32(fetched.read_replica.unwrap_or(-1));
         }
         let size = fetched.size_bytes();
-        match self.flexible() {
-            true => varint::write_unsigned(&mut self.tail, size as u64 + 1),
-            false => self.tail.put_i32(size as i32),
+        if self.flexible() {
+            varint::write_unsigned(&mut self.tail, size as u64 + 1)
+        } else {
+            self.tail.put_i32(size as i32)
         }
         for batches in &fetched.batches {
             self.part(batches.clone());
@@ -96,9 +97,10 @@ impl Output {
     fn aborted(&mut self, fetched: &FetchedPartition) {
         let Some(aborted) = &fetched.aborted else {
             // Null for `read_uncommitted`, as in Kafka.
-            match self.flexible() {
-                true => self.tail.put_u8(0),
-                false => self.tail.put_i32(-1),
+            if self.flexible() {
+                self.tail.put_u8(0)
+            } else {
+                self.tail.put_i32(-1)
             }
             return;
         };
@@ -158,16 +160,18 @@ impl Output {
     }
 
     fn count(&mut self, count: usize) {
-        match self.flexible() {
-            true => varint::write_unsigned(&mut self.tail, count as u64 + 1),
-            false => self.tail.put_i32(count as i32),
+        if self.flexible() {
+            varint::write_unsigned(&mut self.tail, count as u64 + 1)
+        } else {
+            self.tail.put_i32(count as i32)
         }
     }
 
     fn string(&mut self, text: &str) {
-        match self.flexible() {
-            true => varint::write_unsigned(&mut self.tail, text.len() as u64 + 1),
-            false => self.tail.put_i16(text.len() as i16),
+        if self.flexible() {
+            varint::write_unsigned(&mut self.tail, text.len() as u64 + 1)
+        } else {
+            self.tail.put_i16(text.len() as i16)
         }
         self.tail.put_slice(text.as_bytes());
     }

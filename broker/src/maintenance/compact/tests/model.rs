@@ -286,9 +286,10 @@ impl Run {
         let (mut open, mut markers) = (HashMap::<i64, Vec<i64>>::new(), HashMap::new());
         for batch in self.all.iter().filter(|batch| batch.is_transactional()) {
             let of_producer = open.entry(batch.producer_id()).or_default();
-            match batch.is_control() {
-                true => drop(markers.insert(batch.base_offset(), std::mem::take(of_producer))),
-                false => of_producer.push(batch.base_offset()),
+            if batch.is_control() {
+                drop(markers.insert(batch.base_offset(), std::mem::take(of_producer)))
+            } else {
+                of_producer.push(batch.base_offset())
             }
         }
         let left: HashSet<i64> = self.left.iter().map(Batch::base_offset).collect();

@@ -101,9 +101,10 @@ impl PutBudget {
         self.regular.spend(now);
         self.reserve.spend(now);
         let is_delayed = urgency == Some(FlushReason::Backlog) && self.next_put_at(urgency) > now;
-        self.delayed_backlogs = match is_delayed {
-            true => (self.delayed_backlogs + 1).min(LIMITING_PUTS),
-            false => self.delayed_backlogs.saturating_sub(1),
+        self.delayed_backlogs = if is_delayed {
+            (self.delayed_backlogs + 1).min(LIMITING_PUTS)
+        } else {
+            self.delayed_backlogs.saturating_sub(1)
         };
         let is_limiting = self.delayed_backlogs == LIMITING_PUTS;
         self.limited_at = self.limited_at.max(is_limiting.then_some(now));

@@ -252,9 +252,10 @@ impl Header {
     /// The header of slot `id`, and the body length it states.
     fn decode(id: SlotId, object: &[u8]) -> Result<(Header, u64), &'static str> {
         let (found, header, body_bytes) = Header::read(object)?;
-        match found == id {
-            true => Ok((header, body_bytes)),
-            false => Err("it belongs to another slot or write-ahead log"),
+        if found == id {
+            Ok((header, body_bytes))
+        } else {
+            Err("it belongs to another slot or write-ahead log")
         }
     }
 

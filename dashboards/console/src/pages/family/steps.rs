@@ -60,9 +60,10 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
     }
     let card = card.maybe(migration::waits(family));
     let Some((verb, label, advice)) = current.map(|index| stages[index].next) else { return card };
-    let (verb, label, advice) = match family.is("paused") || family.is("halted") {
-        true => (Verb::Resume, "Resume the mirror", "No group can cut over while records are not mirrored."),
-        false => (verb, label, advice),
+    let (verb, label, advice) = if family.is("paused") || family.is("halted") {
+        (Verb::Resume, "Resume the mirror", "No group can cut over while records are not mirrored.")
+    } else {
+        (verb, label, advice)
     };
     let migrate = migration::buttons(visit, family);
     // The waits above name the topics that are still written on the source.
@@ -131,9 +132,10 @@ fn stages(visit: &Visit, family: &Family) -> Vec<Stage> {
     if family.has_topics() {
         stages.push(Stage {
             name: "Mirror and compare",
-            note: match has_begun && !family.is_fetching() {
-                true => "before the first move".into(),
-                false => format!("lag {}, diff {}", family.lag().text, family.diff().text),
+            note: if has_begun && !family.is_fetching() {
+                "before the first move".into()
+            } else {
+                format!("lag {}, diff {}", family.lag().text, family.diff().text)
             },
             is_done: (is_equal || has_begun) && status.diff.differences == 0,
             next: (Verb::Diff, "Compare both sides", "let the mirror catch up, and compare the records."),

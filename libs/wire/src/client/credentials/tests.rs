@@ -81,9 +81,12 @@ async fn connections_that_open_together_share_one_token() {
 
 #[tokio::test]
 async fn an_outage_of_the_issuer_is_retriable_and_a_rejection_is_not() {
-    let issuer = HttpMock::start(|request| match request.contains("/busy") {
-        true => (503, String::new()),
-        false => (401, r#"{"error":"invalid_client","error_description":"hunter2 is wrong"}"#.into()),
+    let issuer = HttpMock::start(|request| {
+        if request.contains("/busy") {
+            (503, String::new())
+        } else {
+            (401, r#"{"error":"invalid_client","error_description":"hunter2 is wrong"}"#.into())
+        }
     })
     .await;
     let fail = async |path: &str| {

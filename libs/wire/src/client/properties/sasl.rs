@@ -111,11 +111,13 @@ impl Login<'_> {
             return Err(self.settings.unsupported(&format!("`{grant}`")));
         }
         let encodes = self.settings.text("sasl.oauthbearer.header.urlencode")?;
-        let encoded =
-            |text: String| match encodes.as_ref().is_some_and(|set| set.eq_ignore_ascii_case("true")) {
-                true => url::form_urlencoded::byte_serialize(text.trim().as_bytes()).collect(),
-                false => text.trim().to_owned(),
-            };
+        let encoded = |text: String| {
+            if encodes.as_ref().is_some_and(|set| set.eq_ignore_ascii_case("true")) {
+                url::form_urlencoded::byte_serialize(text.trim().as_bytes()).collect()
+            } else {
+                text.trim().to_owned()
+            }
+        };
         let credentials = match (token, endpoint, id.map(encoded), secret.map(encoded)) {
             (Some(token), ..) => Credentials::Token(token),
             (None, Some(token_endpoint), Some(client_id), Some(secret)) => {

@@ -32,9 +32,10 @@ pub(super) enum Unreadable {
 pub(super) fn parse<'a>(file: &'a [u8], password: Option<&str>) -> Result<KeyStore<'a>, Unreadable> {
     let (body, digest) = file.split_last_chunk::<DIGEST_BYTES>().ok_or(Unreadable::Damaged)?;
     let store = entries(body).ok_or(Unreadable::Damaged)?;
-    match password.is_none_or(|password| sha1(password, &[b"Mighty Aphrodite", body]) == *digest) {
-        true => Ok(store),
-        false => Err(Unreadable::WrongPassword),
+    if password.is_none_or(|password| sha1(password, &[b"Mighty Aphrodite", body]) == *digest) {
+        Ok(store)
+    } else {
+        Err(Unreadable::WrongPassword)
     }
 }
 

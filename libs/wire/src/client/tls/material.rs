@@ -143,9 +143,10 @@ impl<'a> Source<'a> {
             let each = blocks.iter().map(|block| X509::from_pem(block.as_bytes()));
             each.collect::<Result<_, _>>().map_err(|_| self.unusable("a certificate is malformed"))?
         };
-        match certificates.is_empty() {
-            true => Err(self.unusable("it contains no certificate")),
-            false => Ok(certificates),
+        if certificates.is_empty() {
+            Err(self.unusable("it contains no certificate"))
+        } else {
+            Ok(certificates)
         }
     }
 
@@ -188,10 +189,11 @@ impl<'a> Source<'a> {
             with_old_ciphers(|| PKey::private_key_from_pkcs8_passphrase(key, password.as_bytes())).ok()
         };
         let ParsedPkcs12_2 { pkey, cert, ca } = self.decrypt(&store, password).map_err(|error| {
-            match key_password != password && encrypted.iter().any(|key| decrypt(key, key_password).is_some()) {
-                true => self.locked("Towpath does not support a PKCS#12 file whose `ssl.key.password` differs from its password"),
-                false => error,
-            }
+            if key_password != password && encrypted.iter().any(|key| decrypt(key, key_password).is_some()) {
+self.locked("Towpath does not support a PKCS#12 file whose `ssl.key.password` differs from its password")
+} else {
+error
+}
         })?;
         let certificates: Vec<X509> = cert.into_iter().chain(ca.into_iter().flatten()).collect();
         let keys = pkey.into_iter().chain(encrypted.iter().skip(1).filter_map(|key| decrypt(key, password)));
@@ -212,9 +214,10 @@ impl<'a> Source<'a> {
                     .map_or(0, |()| password.len()))
             })
         };
-        match is_encrypted {
-            true => with_old_ciphers(read).map_err(|_| self.key_locked()),
-            false => read().map_err(|_| self.unusable("the key is malformed")),
+        if is_encrypted {
+            with_old_ciphers(read).map_err(|_| self.key_locked())
+        } else {
+            read().map_err(|_| self.unusable("the key is malformed"))
         }
     }
 

@@ -111,9 +111,10 @@ fn tls_config(tls: &Tls) -> Result<TlsConfig, ClientError> {
 
 fn certified_key(tls: &Tls, Identity { chain, key }: &Identity) -> Result<CertifiedKey, ClientError> {
     let (chain, key) = (der(chain)?, PrivateKeyDer::Pkcs8(key.private_key_to_pkcs8().map_err(bug)?.into()));
-    let certified = match tls.legacy_certificates || tls.skip_hostname_verification {
-        false => CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()),
-        true => legacy_tls::certified_key(chain, key),
+    let certified = if tls.legacy_certificates || tls.skip_hostname_verification {
+        legacy_tls::certified_key(chain, key)
+    } else {
+        CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())
     };
     let place = tls.certificate_place().unwrap_or_default();
     certified.map_err(|error| match legacy_tls::is_old_version(&error) {

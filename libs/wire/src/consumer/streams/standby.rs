@@ -64,14 +64,15 @@ pub fn standby_assignments<'a>(
                 let is_full = |it: &Instance| it.of_subtopology * threads >= subtopology.len() * it.threads;
                 let state = |member: &Member<'_>| member.thread.offset_sums.get(&task.id).copied();
                 let candidates = members.iter_mut().filter(|member| member.accepts(task));
-                let chosen = match requires_state {
-                    true => candidates
+                let chosen = if requires_state {
+                    candidates
                         .filter(|member| state(member).is_some() && !is_full(instance(member)))
-                        .max_by_key(|member| state(member)),
-                    false => candidates.min_by_key(|member| {
+                        .max_by_key(|member| state(member))
+                } else {
+                    candidates.min_by_key(|member| {
                         let it = instance(member);
                         (is_full(it), it.of_subtopology, it.tasks, member.thread.process, member.tasks.len())
-                    }),
+                    })
                 };
                 let Some(member) = chosen else { return true };
                 member.tasks.push(task);

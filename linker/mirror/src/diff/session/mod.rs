@@ -174,9 +174,10 @@ impl Session {
         self.consumer.get().context().last_error();
         let mut all = Vec::new();
         for (index, partition_range) in partition_ranges.iter().enumerate() {
-            match partition_range.from < partition_range.to {
-                true => all.push(index),
-                false => visit(ReadEvent::RangeEnd(index))?,
+            if partition_range.from < partition_range.to {
+                all.push(index)
+            } else {
+                visit(ReadEvent::RangeEnd(index))?
             }
         }
         reading.read_batches(&all, visit)?;

@@ -167,9 +167,10 @@ async fn on_topics(
             code,
             Some(ResponseError::TopicAuthorizationFailed | ResponseError::ClusterAuthorizationFailed)
         );
-        match creates && !is_denied && topic.allowed != OPERATIONS_NOT_REPORTED {
-            true => (name, topic.allowed | create),
-            false => (name, topic.allowed),
+        if creates && !is_denied && topic.allowed != OPERATIONS_NOT_REPORTED {
+            (name, topic.allowed | create)
+        } else {
+            (name, topic.allowed)
         }
     });
     Ok(each.collect())
