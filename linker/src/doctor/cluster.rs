@@ -22,6 +22,7 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Consumers commit every five seconds by default.
 const COMMIT_WITHIN: Duration = Duration::from_secs(6);
 const POLL: Duration = Duration::from_millis(250);
+const POLLS_WITHOUT_TIME_MAX: u32 = 8;
 
 /// The checks, and the cluster if the login succeeded.
 pub(super) async fn check(service: &ServiceConfig, name: &str, env: &Env) -> (Vec<Check>, Option<Cluster>) {
@@ -141,6 +142,7 @@ async fn check_clock(subject: &Subject, client: &Client, env: &Env) -> Check {
         );
     }
     let (started, mut previous) = (env.elapsed(), None);
+    let mut polls_without_time = 0;
     while env.elapsed() - started < COMMIT_WITHIN {
         let asked_ms = env.now_ms();
         let newest = match list_offsets(client, &partitions, OffsetSpec::MaxTimestamp).await {
@@ -148,7 +150,10 @@ async fn check_clock(subject: &Subject, client: &Client, env: &Env) -> Check {
             Err(error) => return unknown(error.to_string(), "use Kafka 3.0 or later"),
         };
         let newest: std::collections::BTreeMap<_, _> = newest.collect();
-        if newest.values().all(|stamp_ms| *stamp_ms < 0) {
+        // Kafka also reports no time while the newest commit is above the high watermark.
+        polls_without_time =
+            if newest.values().all(|stamp_ms| *stamp_ms < 0) { polls_without_time + 1 } else { 0 };
+        if polls_without_time == POLLS_WITHOUT_TIME_MAX {
             return unknown(
                 "the cluster reports no time of an offset commit".into(),
                 "repeat with a running consumer on Kafka 3.0 or later",
