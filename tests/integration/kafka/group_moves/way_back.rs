@@ -19,12 +19,18 @@ async fn a_completion_needs_no_deny_acl_but_records_one() {
     let Moved { estate, mut writer, mut early, .. } =
         KafkaMigration::with_moved_group(with_acls(), EVICT).await;
     let dry = Request { dry_run: true, ..request() };
-    assert_eq!(estate.complete(&dry).await.0, Some(exit::DONE));
-    assert_eq!(estate.complete(&dry.clone().allowing(Risk::NoStop)).await.0, Some(exit::DONE));
+    let done = (Some(exit::DONE), String::new());
+    // The service learns of the first commits only at its next poll.
+    let mover = estate.service().family(FAMILY).unwrap().movers[GROUP].clone();
+    wait::until("the service to see the commits", LIMIT, async || Ok(mover.check_progress().ok()))
+        .await
+        .unwrap();
+    assert_eq!(estate.complete(&dry).await, done);
+    assert_eq!(estate.complete(&dry.clone().allowing(Risk::NoStop)).await, done);
     assert!(estate.evidence().await.contains("--accept no-stop"));
     estate.acl(&["--add", "--deny-principal", "User:*", "--operation", "Read"]).await;
     estate.deny_service().await;
-    assert_eq!(estate.complete(&request()).await, (Some(exit::DONE), String::new()));
+    assert_eq!(estate.complete(&request()).await, done);
     assert_eq!(estate.record().state, GroupState::Completed);
     assert!(estate.evidence().await.contains("a deny ACL for User:* on group ranker"));
     early.wait_for_commits(1).await;
