@@ -15,7 +15,13 @@ use towpath_wire::frame::{FrameError, RequestHead, parse_request_head, response_
 use towpath_wire::guard::check_request;
 use towpath_wire::{private, versions};
 
+use super::admin::*;
+use super::bootstrap::*;
 use super::cost::{Cost, Payer};
+use super::groups::*;
+use super::private::*;
+use super::records::*;
+use super::transactions::*;
 use super::*;
 use crate::acl::{Operation, Resource};
 use crate::client::ClientContext;
@@ -340,19 +346,13 @@ async fn dispatch(call: &Call, body: Bytes) -> Result<Answer, DecodeError> {
             Some(link_topics::handle(&call.broker, private::LinkTopicsRequest::decode(&body)?).await.encode())
         }
         private::DESCRIBE_BROKERS => Some(describe_brokers::handle(broker, ctx).boxed().await.encode()),
-        private::TOPIC_USE => Some(
-            super::private::topic_use::handle(broker, private::TopicUseRequest::decode(&body)?)
-                .boxed()
+        private::TOPIC_USE => {
+            Some(topic_use::handle(broker, private::TopicUseRequest::decode(&body)?).boxed().await.encode())
+        }
+        private::INSPECT_STORE => Some(
+            Box::pin(inspect_store::handle(broker, private::InspectStoreRequest::decode(&body)?))
                 .await
                 .encode(),
-        ),
-        private::INSPECT_STORE => Some(
-            Box::pin(super::private::inspect_store::handle(
-                broker,
-                private::InspectStoreRequest::decode(&body)?,
-            ))
-            .await
-            .encode(),
         ),
         _ => None,
     };

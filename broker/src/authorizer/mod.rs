@@ -7,12 +7,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
-use serde::{Deserialize, Serialize};
 use towpath_env::Problem;
 
 use crate::acl::{Acls, Operation, Resource, ResourceType, Rights};
 use crate::client::ClientContext;
-use crate::config::{AuthorizerKind, BrokerConfig};
+use crate::config::BrokerConfig;
 use crate::metadata::{Image, Metadata};
 use crate::principal::Principal;
 use audit_log::AuditLog;

@@ -21,7 +21,6 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::{Request, StrBytes};
-use parking_lot::Mutex;
 use tokio::time::timeout;
 use towpath_wire::client::admin::{GroupDescription, describe_groups};
 use towpath_wire::client::{Client, ClientError, Connection, To};

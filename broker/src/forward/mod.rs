@@ -25,7 +25,6 @@ mod pool;
 mod producers;
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -34,12 +33,11 @@ use futures::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
 use towpath_wire::client::{
-    Capability, Client, ClientConfig, ClientError, ClientProperties, Records, Sasl, Security, TopicMetadata,
+    Capability, Client, ClientConfig, ClientError, ClientProperties, Records, Sasl, TopicMetadata,
 };
 use towpath_wire::private::FamilyClaim;
 

@@ -45,6 +45,7 @@ impl ProduceWindow {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
 
     #[test]
     fn only_the_default_of_the_object_wal_accepts_further_small_requests() {

@@ -7,7 +7,7 @@ use towpath_api::exit;
 use towpath_linker_base::cluster::brokers;
 use towpath_linker_base::error::Side;
 use towpath_plans::model::{format_rounded, format_size};
-use towpath_wire::private::{BrokerState, BrokersStatus};
+use towpath_wire::private::{BrokerHealth, BrokersStatus};
 
 use super::connection::Connection;
 use crate::escape::escaped;
@@ -77,9 +77,9 @@ fn broker_table(status: &BrokersStatus, colours: bool) -> String {
     let rate = |bytes: Option<u64>| maybe(bytes.map(|bytes| format!("{}/s", format_size(bytes))));
     for broker in &status.brokers {
         let tone = match broker.state {
-            BrokerState::Up => Tone::Good,
-            BrokerState::Draining | BrokerState::Stopped => Tone::Odd,
-            BrokerState::Down => Tone::Bad,
+            BrokerHealth::Up => Tone::Good,
+            BrokerHealth::Draining | BrokerHealth::Stopped => Tone::Odd,
+            BrokerHealth::Down => Tone::Bad,
         };
         table.add_row([
             Cell::new(broker.id),

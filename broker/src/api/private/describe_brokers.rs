@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use towpath_wire::private::{
-    BrokerState, BrokerStatus, BrokersStatus, DescribeBrokersResponse, LinkGroupError, PartitionOnBroker,
+    BrokerHealth, BrokerStatus, BrokersStatus, DescribeBrokersResponse, LinkGroupError, PartitionOnBroker,
     StoreStatus, TransferStatus,
 };
 
@@ -41,13 +41,13 @@ pub async fn handle(broker: &BrokerState, ctx: &ClientContext) -> DescribeBroker
             address: advertised.map(|(host, port)| address(host, *port)),
             zone: registered.rack.clone(),
             state: match member.map(|member| member.state) {
-                Some(state) if state.is_serving() && !broker.shares_store(&image, id) => BrokerState::Down,
-                None | Some(MemberState::Up) => BrokerState::Up,
-                Some(MemberState::Draining) => BrokerState::Draining,
-                Some(MemberState::Stopped) => BrokerState::Stopped,
-                _ if member.is_some_and(|member| member.has_stopped) => BrokerState::Stopped,
+                Some(state) if state.is_serving() && !broker.shares_store(&image, id) => BrokerHealth::Down,
+                None | Some(MemberState::Up) => BrokerHealth::Up,
+                Some(MemberState::Draining) => BrokerHealth::Draining,
+                Some(MemberState::Stopped) => BrokerHealth::Stopped,
+                _ if member.is_some_and(|member| member.has_stopped) => BrokerHealth::Stopped,
                 Some(MemberState::Starting | MemberState::Down { .. } | MemberState::TakenOver) => {
-                    BrokerState::Down
+                    BrokerHealth::Down
                 }
             },
             epoch: registered.epoch as u64,

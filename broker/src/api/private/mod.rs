@@ -6,5 +6,5 @@ pub mod inspect_store;
 pub mod link_group;
 pub mod link_topics;
 pub mod mirror_append;
-mod peer;
+pub mod peer;
 pub mod topic_use;

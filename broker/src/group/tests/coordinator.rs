@@ -12,6 +12,7 @@ use towpath_wire::private::{GroupOffset, GroupOp, LinkGroupRequest, LinkGroupRes
 
 use super::memory_backing::MemoryBacking;
 use crate::client::ClientContext;
+use crate::config::GroupConfig;
 use crate::group::classic::{JoinInput, JoinResult, LeaveInput, Protocol, SyncInput};
 use crate::group::*;
 

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::*;
 use crate::metadata::Metadata;
 use crate::metadata::entry::TopicCreated;
+use crate::storage::ReadLimits;
 use crate::storage::{FaultyFileSystem, Registration, StorageConfig};
 
 /// 2025-01-01.

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use towpath_linker_base::cluster::brokers;
 use towpath_linker_base::cluster::reachability::ObservedBrokers;
-use towpath_wire::private::{BrokerState, BrokerStatus, BrokersStatus};
+use towpath_wire::private::{BrokerHealth, BrokerStatus, BrokersStatus};
 
 use super::{ROWS, capitalized};
 use crate::view::{Card, Cell, Facts, Notice, Page, Section, Table, Tone, age, count, moment, size};
@@ -72,10 +72,10 @@ fn cards(name: &str, observed: &ObservedBrokers, now_ms: i64) -> Vec<Card> {
 fn row(status: &BrokersStatus, broker: &BrokerStatus, is_stale: bool) -> Vec<Cell> {
     let tone = match broker.state {
         _ if is_stale => Tone::Stale,
-        BrokerState::Up => Tone::Good,
-        BrokerState::Draining => Tone::Active,
-        BrokerState::Down => Tone::Bad,
-        BrokerState::Stopped => Tone::Plain,
+        BrokerHealth::Up => Tone::Good,
+        BrokerHealth::Draining => Tone::Active,
+        BrokerHealth::Down => Tone::Bad,
+        BrokerHealth::Stopped => Tone::Plain,
     };
     let rate = |bytes: Option<u64>| Cell::from(bytes.map(|bytes| format!("{}/s", size(bytes))));
     let is_controller = status.is_cluster && status.controller == Some(broker.id);

@@ -94,7 +94,7 @@ pub struct BrokerStatus {
     /// The advertised `host:port` of the listener that received the request.
     pub address: Option<String>,
     pub zone: Option<String>,
-    pub state: BrokerState,
+    pub state: BrokerHealth,
     pub epoch: u64,
     /// The number of partitions that the broker owns.
     pub partitions: u64,
@@ -156,7 +156,7 @@ pub struct PutBudgetStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
-pub enum BrokerState {
+pub enum BrokerHealth {
     Up,
     /// The broker is transferring its partitions before it stops.
     Draining,
@@ -199,13 +199,13 @@ pub struct TransferStatus {
     pub reason: String,
 }
 
-impl BrokerState {
+impl BrokerHealth {
     pub fn as_str(self) -> &'static str {
         self.into()
     }
 
     pub fn is_serving(self) -> bool {
-        matches!(self, BrokerState::Up | BrokerState::Draining)
+        matches!(self, BrokerHealth::Up | BrokerHealth::Draining)
     }
 }
 

@@ -14,7 +14,7 @@ mod mirror_append;
 mod topic_use;
 
 pub use describe_brokers::{
-    BackupDestination, BrokerState, BrokerStatus, BrokersStatus, DamagedOffsets, DescribeBrokersResponse,
+    BackupDestination, BrokerHealth, BrokerStatus, BrokersStatus, DamagedOffsets, DescribeBrokersResponse,
     FailingJob, PartitionOnBroker, PutBudgetStatus, RecordBytes, StoreStatus, TransferStatus, WalStatus,
 };
 pub use forwarded_id::{cluster_bits, is_forwarded_by};

@@ -153,13 +153,13 @@ fn figures_of_a_cluster_are_unknown_until_every_serving_broker_has_reported() {
         ..BrokerStatus::default()
     };
     let brokers = vec![
-        broker(BrokerState::Up, Some(30)),
-        broker(BrokerState::Draining, Some(10)),
-        broker(BrokerState::Down, None),
+        broker(BrokerHealth::Up, Some(30)),
+        broker(BrokerHealth::Draining, Some(10)),
+        broker(BrokerHealth::Down, None),
     ];
     let mut status = BrokersStatus { brokers, ..BrokersStatus::default() };
     assert_eq!(status.load_percent(&status.brokers[0]), Some(150));
     assert_eq!(status.record_bytes(), Some(RecordBytes { total: 40, cross_zone: 2, unknown_zone: 4 }));
-    status.brokers[2].state = BrokerState::Up;
+    status.brokers[2].state = BrokerHealth::Up;
     assert_eq!((status.load_percent(&status.brokers[0]), status.record_bytes()), (None, None));
 }

@@ -11,7 +11,7 @@ use towpath_plans::gates::shell_word;
 use towpath_plans::model::{format_count, format_rounded, format_size};
 use towpath_wire::client::{Client, ClientError, To};
 use towpath_wire::private::{
-    BackupDestination, BrokerState, BrokersStatus, DESCRIBE_BROKERS, DamagedOffsets, MIRROR_APPEND,
+    BackupDestination, BrokerHealth, BrokersStatus, DESCRIBE_BROKERS, DamagedOffsets, MIRROR_APPEND,
     PartitionOnBroker, StoreStatus, WalStatus,
 };
 
@@ -94,7 +94,7 @@ pub fn summary(status: &BrokersStatus) -> String {
     if !status.is_cluster {
         return "a single broker is serving".to_owned();
     }
-    let expected = status.brokers.iter().filter(|broker| broker.state != BrokerState::Stopped).count();
+    let expected = status.brokers.iter().filter(|broker| broker.state != BrokerHealth::Stopped).count();
     let serving = status.serving().filter(|broker| broker.load.is_some()).count();
     format!(
         "{serving} of {} {} serving",
@@ -157,11 +157,11 @@ pub fn findings(status: &BrokersStatus) -> Vec<Problem> {
         )
     });
     let brokers = status.brokers.iter().filter_map(|broker| match broker.state {
-        BrokerState::Down => Some(Problem::new(
+        BrokerHealth::Down => Some(Problem::new(
             format!("broker {} is down", broker.id),
             format!("start a broker with node_id {}, on any machine", broker.id),
         )),
-        BrokerState::Up | BrokerState::Draining if status.is_cluster && broker.load.is_none() => {
+        BrokerHealth::Up | BrokerHealth::Draining if status.is_cluster && broker.load.is_none() => {
             Some(Problem::new(
                 format!("another broker cannot reach broker {}", broker.id),
                 "if this persists, check its advertised address, and the network between the brokers",

@@ -11,7 +11,7 @@ use towpath_wire::batch::RecordView;
 
 /// The producer of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Author {
+pub(super) enum WriterRole {
     Application,
     /// On the other side, the direct write precedes this side's records from `overtaken_from` on.
     Copier {
@@ -24,7 +24,7 @@ pub(super) enum Author {
 
 #[derive(Clone, Copy, Debug)]
 struct Version {
-    writer: Author,
+    writer: WriterRole,
     offset: i64,
     timestamp_ms: i64,
     content: u64,
@@ -47,7 +47,7 @@ pub(super) struct KeyHistory {
 
 impl KeyHistory {
     /// Takes the key's next record. Returns whether it is the newest one so far.
-    pub(super) fn push(&mut self, writer: Author, record: &RecordView) -> bool {
+    pub(super) fn push(&mut self, writer: WriterRole, record: &RecordView) -> bool {
         let mut content = DefaultHasher::new();
         (&record.value, &record.headers).hash(&mut content);
         let next = Version {
@@ -58,34 +58,35 @@ impl KeyHistory {
         };
         self.last_on_this_side = next.content;
         let is_newest = match writer {
-            Author::Copier { overtaken_from } if self.last_local >= Some(overtaken_from) => {
+            WriterRole::Copier { overtaken_from } if self.last_local >= Some(overtaken_from) => {
                 self.is_reordered = true;
                 // A repair is not concurrent: its original was read before it, or else precedes the direct
                 // write on both sides.
-                let concurrent =
-                    self.newest.filter(|it| it.writer == Author::Application && it.offset >= overtaken_from);
+                let concurrent = self
+                    .newest
+                    .filter(|it| it.writer == WriterRole::Application && it.offset >= overtaken_from);
                 let is_newest =
                     concurrent.is_none_or(|concurrent| next.timestamp_ms > concurrent.timestamp_ms);
                 self.relies_on_clocks |= is_newest && concurrent.is_some();
                 is_newest
             }
-            Author::Copier { .. } | Author::Mirror => {
+            WriterRole::Copier { .. } | WriterRole::Mirror => {
                 self.last_on_other_side = next.content;
                 self.relies_on_clocks = false;
                 true
             }
-            Author::Application => {
+            WriterRole::Application => {
                 self.last_on_other_side = next.content;
                 self.last_local = Some(next.offset);
                 true
             }
-            Author::Repairer => {
+            WriterRole::Repairer => {
                 self.last_on_other_side = next.content;
                 self.last_local = Some(next.offset);
                 self.is_repaired |= self.is_reordered;
                 // An application can overtake a repair too. So a repair only substitutes for an original that
                 // was not read.
-                self.newest.is_none_or(|newest| newest.writer == Author::Repairer)
+                self.newest.is_none_or(|newest| newest.writer == WriterRole::Repairer)
             }
         };
         if is_newest {
@@ -116,7 +117,7 @@ mod tests {
         here: Vec<i64>,
         there: Vec<i64>,
         unmirrored: VecDeque<usize>,
-        uncopied: VecDeque<(i64, Author)>,
+        uncopied: VecDeque<(i64, WriterRole)>,
         repair_in_flight: Option<i64>,
         history: KeyHistory,
         newest: i64,
@@ -133,8 +134,8 @@ mod tests {
     }
 
     impl Logs {
-        fn append(&mut self, writer: Author, value: i64) {
-            if matches!(writer, Author::Application | Author::Repairer) {
+        fn append(&mut self, writer: WriterRole, value: i64) {
+            if matches!(writer, WriterRole::Application | WriterRole::Repairer) {
                 self.unmirrored.push_back(self.here.len());
             }
             if self.history.push(writer, &record(self.here.len() as i64, value, value)) {
@@ -145,7 +146,7 @@ mod tests {
 
         fn write_directly(&mut self, value: i64) {
             let overtaken_from = self.unmirrored.front().copied().unwrap_or(self.here.len()) as i64;
-            self.uncopied.push_back((value, Author::Copier { overtaken_from }));
+            self.uncopied.push_back((value, WriterRole::Copier { overtaken_from }));
             self.there.push(value);
         }
 
@@ -161,7 +162,7 @@ mod tests {
 
         fn repair(&mut self) {
             match self.repair_in_flight.take() {
-                Some(value) => self.append(Author::Repairer, value),
+                Some(value) => self.append(WriterRole::Repairer, value),
                 None => self.repair_in_flight = self.history.needs_repair().then_some(self.newest),
             }
         }
@@ -173,7 +174,7 @@ mod tests {
             let mut logs = Logs::default();
             for (step, now_ms) in steps.into_iter().chain([2, 3, 4].repeat(100)).zip(0..) {
                 match step {
-                    0 => logs.append(Author::Application, now_ms),
+                    0 => logs.append(WriterRole::Application, now_ms),
                     1 => logs.write_directly(now_ms),
                     2 => logs.copy(),
                     3 => logs.mirror(),
@@ -189,8 +190,8 @@ mod tests {
     #[test]
     fn a_repair_of_an_earlier_record_does_not_replace_a_direct_write() {
         let mut history = KeyHistory::default();
-        history.push(Author::Repairer, &record(2, 100, 1));
-        assert!(history.push(Author::Copier { overtaken_from: 1 }, &record(3, 99, 2)));
+        history.push(WriterRole::Repairer, &record(2, 100, 1));
+        assert!(history.push(WriterRole::Copier { overtaken_from: 1 }, &record(3, 99, 2)));
         assert!(history.needs_repair() && !history.relies_on_clocks);
     }
 
@@ -200,9 +201,9 @@ mod tests {
             [(1, 4, true), (0, 4, false), (0, 5, false), (0, 6, true)]
         {
             let mut history = KeyHistory::default();
-            history.push(Author::Application, &record(0, 5, 1));
+            history.push(WriterRole::Application, &record(0, 5, 1));
             assert_eq!(
-                history.push(Author::Copier { overtaken_from }, &record(1, timestamp_ms, 2)),
+                history.push(WriterRole::Copier { overtaken_from }, &record(1, timestamp_ms, 2)),
                 is_newest
             );
         }

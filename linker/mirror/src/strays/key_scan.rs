@@ -10,7 +10,7 @@ use towpath_wire::batch::{BatchError, Codec, RecordView, views};
 use towpath_wire::client::TopicPartition;
 
 use super::jobs::{LogReader, PartitionError};
-use super::key_history::{Author, KeyHistory};
+use super::key_history::{KeyHistory, WriterRole};
 use crate::maps::{KeyOrder, UncheckedCopies};
 use crate::outgoing_batches::{DECOMPRESSED_BATCH_BYTES_MAX, record_bytes};
 use crate::workers::job::{ClusterRef, Context, Failure, Job};
@@ -100,7 +100,7 @@ impl KeyScan<'_> {
     async fn copied_keys(&self, offsets: Range<i64>) -> Result<(HashMap<Bytes, KeyState>, i64), LinkerError> {
         let (mut keys, mut bytes, mut to) = (HashMap::new(), 0, offsets.end);
         self.scan(offsets, true, |writer, key, record, _| {
-            if matches!(writer, Author::Copier { .. }) && !keys.contains_key(key) {
+            if matches!(writer, WriterRole::Copier { .. }) && !keys.contains_key(key) {
                 keys.insert(Bytes::copy_from_slice(key), KeyState::default());
                 bytes += size_of::<(Bytes, KeyState)>() + key.len();
                 bytes += if self.scope.is_compacted { record_bytes(record) } else { 0 };
@@ -159,7 +159,7 @@ impl KeyScan<'_> {
         &self,
         mut offsets: Range<i64>,
         read_committed: bool,
-        mut visit: impl FnMut(Author, &[u8], &RecordView, Codec) -> ControlFlow<()>,
+        mut visit: impl FnMut(WriterRole, &[u8], &RecordView, Codec) -> ControlFlow<()>,
     ) -> Result<(), LinkerError> {
         let ScanScope { side, copier, mirror, repairer, .. } = self.scope;
         while let Some(read) = self
@@ -178,12 +178,12 @@ impl KeyScan<'_> {
                     let record = record.map_err(corrupt)?;
                     let writer = match Some(batch.producer_id()) {
                         id if id == copier && record.offset < self.scope.copies.offsets.start => continue,
-                        id if id == copier => {
-                            Author::Copier { overtaken_from: self.scope.copies.overtaken_from(record.offset) }
-                        }
-                        id if id == mirror => Author::Mirror,
-                        id if id == repairer => Author::Repairer,
-                        _ => Author::Application,
+                        id if id == copier => WriterRole::Copier {
+                            overtaken_from: self.scope.copies.overtaken_from(record.offset),
+                        },
+                        id if id == mirror => WriterRole::Mirror,
+                        id if id == repairer => WriterRole::Repairer,
+                        _ => WriterRole::Application,
                     };
                     if let Some(key) = &record.key
                         && offsets.contains(&record.offset)

@@ -18,7 +18,7 @@ use towpath_wire::client::admin::{OffsetSpec, describe_topic_configs, list_offse
 
 use super::DirectWriteLog;
 use super::jobs::LogReader;
-use super::key_history::Author;
+use super::key_history::WriterRole;
 use super::key_scan::{KeyScan, KeyState, OrderJob, ScanResult, ScanScope};
 use crate::Mirror;
 use crate::maps::{Author, KeyOrder, UncheckedCopies};
@@ -205,7 +205,7 @@ impl OrderCheck<'_> {
                 .scan(stable..end, false, |writer, key, _, _| {
                     if keys
                         .get(key)
-                        .is_some_and(|key| key.history.needs_repair() || writer == Author::Repairer)
+                        .is_some_and(|key| key.history.needs_repair() || writer == WriterRole::Repairer)
                     {
                         unstable_keys.insert(Bytes::copy_from_slice(key));
                     }

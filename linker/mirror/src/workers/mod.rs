@@ -13,7 +13,7 @@ pub(crate) mod job;
 pub(crate) mod lease;
 pub(crate) mod outline;
 mod pool;
-mod protocol;
+pub(crate) mod protocol;
 pub(crate) mod runner;
 
 pub use assignment::{FamilyWorkers, WorkerShare};

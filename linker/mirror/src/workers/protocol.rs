@@ -157,7 +157,7 @@ pub(super) fn encode_body(body: &impl Serialize) -> Result<Vec<u8>, Failure> {
 
 /// A Kafka message within a job.
 #[derive(Debug, Default)]
-pub(super) struct Encoded(pub Bytes);
+pub(crate) struct Encoded(pub Bytes);
 
 impl Serialize for Encoded {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

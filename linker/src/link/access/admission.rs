@@ -152,7 +152,7 @@ impl Admission {
 }
 
 /// The ACLs and SCRAM users of one cluster.
-pub(super) struct Accounts<'a> {
+pub(crate) struct Accounts<'a> {
     pub cluster: &'a Cluster,
     pub acls: Listing,
     /// `None` if the cluster does not list them.

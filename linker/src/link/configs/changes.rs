@@ -18,7 +18,7 @@ use super::settings::{
 use crate::link::agreements::AgreedValues;
 
 /// The configs of one topic on both clusters.
-pub(super) struct ComparedConfigs<'a> {
+pub(crate) struct ComparedConfigs<'a> {
     pub topic: &'a str,
     pub source: &'a Configs,
     pub target: &'a Configs,

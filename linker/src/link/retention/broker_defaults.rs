@@ -24,7 +24,7 @@ pub(crate) struct Leaders<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Inherited {
+pub(crate) enum Inherited {
     Uniform,
     /// Some partitions expire earlier than the topic's values say, or a leader has not responded.
     Uncertain,

@@ -39,7 +39,7 @@ const PARTITIONS_AT_ONCE: usize = 32;
 pub(crate) struct Purges(Mutex<BTreeMap<TopicPartition, Examined>>);
 
 #[derive(Clone)]
-pub(super) struct Examined {
+pub(crate) struct Examined {
     /// The source's log start offset at the examination.
     pub source_start: i64,
     /// The target's offsets whose records the source has deleted, from the first record that has not expired.

@@ -9,7 +9,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::changes::extends_retention;
 use towpath_plans::removal::{Basis, Removal, authorize};
 use towpath_wire::client::admin::{ConfigChange, ConfigSource, OffsetSpec, describe_topic_configs};
-use towpath_wire::client::{Client, TopicMetadata, TopicPartition};
+use towpath_wire::client::{Client, TopicMetadata};
 use towpath_wire::private::{ADOPTING, TOPIC_USE};
 
 use super::create::{TopicCreator, WantedTopic};

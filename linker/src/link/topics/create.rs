@@ -23,7 +23,7 @@ use crate::link::rejections::{Rejections, is_rejection};
 const DEFAULTS_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// A mirror topic that is to be created.
-pub(super) struct WantedTopic {
+pub(crate) struct WantedTopic {
     pub topic: NewTopic,
     /// `None` if the target does not rely on replicas.
     pub durability: Option<SourceDurability>,

@@ -48,7 +48,7 @@ pub(crate) struct LinkedTopics {
 }
 
 #[derive(Clone)]
-pub(super) struct WatchedTopic {
+pub(crate) struct WatchedTopic {
     pub record: LinkedTopic,
     /// As of the last comparison.
     pub change: TopicChange,

@@ -16,7 +16,7 @@ use towpath_wire::client::{Client, ClientConfig, ClientError, ThrottleWatch};
 const MUTED_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Mutations {
+pub(crate) struct Mutations {
     client: Mutex<Option<Client>>,
     watch: ThrottleWatch,
     /// On the monotonic clock.

@@ -110,7 +110,7 @@ pub struct TopicSync {
 }
 
 /// What keeps one topic from being mirrored.
-pub(super) struct TopicProblem {
+pub(crate) struct TopicProblem {
     topic: String,
     error: LinkerError,
 }

@@ -84,7 +84,7 @@ impl Consumer {
                 .with_protocols(vec![protocol.clone()]);
             let response = timeout(
                 PATIENCE,
-                api::join_group::handle(&self.broker(), &self.ctx, self.join_version, request),
+                api::groups::join_group::handle(&self.broker(), &self.ctx, self.join_version, request),
             )
             .await
             .unwrap();
@@ -111,7 +111,7 @@ impl Consumer {
             .with_member_id(self.id.clone())
             .with_generation_id(self.generation)
             .with_assignments(vec![own]);
-        let response = api::sync_group::handle(&self.broker(), &self.ctx, 3, request).await;
+        let response = api::groups::sync_group::handle(&self.broker(), &self.ctx, 3, request).await;
         check(response.error_code)
             .map(|()| read_assignment(&response.assignment).iter().map(|at| at.partition).collect())
     }
@@ -121,12 +121,12 @@ impl Consumer {
             .with_group_id(group())
             .with_member_id(self.id.clone())
             .with_generation_id(self.generation);
-        check(api::heartbeat::handle(&self.broker(), &self.ctx, 4, request).await.error_code)
+        check(api::groups::heartbeat::handle(&self.broker(), &self.ctx, 4, request).await.error_code)
     }
 
     pub async fn leave(&self) -> Result<(), E> {
         let request = LeaveGroupRequest::default().with_group_id(group()).with_member_id(self.id.clone());
-        check(api::leave_group::handle(&self.broker(), &self.ctx, 1, request).await.error_code)
+        check(api::groups::leave_group::handle(&self.broker(), &self.ctx, 1, request).await.error_code)
     }
 
     /// Commits an offset of partition 0.
@@ -148,7 +148,8 @@ impl Consumer {
             .with_generation_id_or_member_epoch(self.generation)
             .with_topics(vec![topic]);
         check(
-            api::offset_commit::handle(&self.broker(), &self.ctx, 9, request).await.topics[0].partitions[0]
+            api::groups::offset_commit::handle(&self.broker(), &self.ctx, 9, request).await.topics[0]
+                .partitions[0]
                 .error_code,
         )
     }
@@ -161,7 +162,8 @@ impl Consumer {
             .with_transactional_id(TransactionalId("loop".into()))
             .with_group_id(group())
             .with_topics(vec![topic]);
-        let response = api::txn_offset_commit::handle(&self.broker(), &self.ctx, 3, request).await;
+        let response =
+            api::transactions::txn_offset_commit::handle(&self.broker(), &self.ctx, 3, request).await;
         check(response.ok().unwrap().topics[0].partitions[0].error_code)
     }
 
@@ -186,7 +188,7 @@ impl Consumer {
             .with_member_id(Some(self.id.clone()))
             .with_member_epoch(self.generation)
             .with_topics(Some(vec![topic]));
-        let response = api::offset_fetch::handle(
+        let response = api::groups::offset_fetch::handle(
             &self.broker(),
             &self.ctx,
             9,
@@ -203,7 +205,9 @@ impl Consumer {
             .with_name(name(self.topic))
             .with_partitions(vec![partition]);
         let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![topic]);
-        api::list_offsets::handle(&self.broker(), &self.ctx, 7, request).await.topics[0].partitions[0].offset
+        api::records::list_offsets::handle(&self.broker(), &self.ctx, 7, request).await.topics[0].partitions
+            [0]
+        .offset
     }
 
     /// A full ConsumerGroupHeartbeat request, which returns the assignment. The member joins if it has no
@@ -222,7 +226,8 @@ impl Consumer {
             .with_rebalance_timeout_ms(300_000)
             .with_subscribed_topic_names(Some(vec![name(self.topic)]))
             .with_topic_partitions(Some(owned.collect()));
-        let response = api::consumer_group_heartbeat::handle(&self.broker(), &self.ctx, 1, request).await;
+        let response =
+            api::groups::consumer_group_heartbeat::handle(&self.broker(), &self.ctx, 1, request).await;
         self.generation = response.member_epoch;
         check(response.error_code)?;
         let topics = response.assignment.unwrap().topic_partitions;
