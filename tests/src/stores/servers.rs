@@ -104,6 +104,8 @@ pub(super) async fn azurite(folder: &Path) -> Result<Server> {
         "--inMemoryPersistence",
         "--silent",
     ]);
+    // After 5 s by default, a busy Node.js closes a connection whose next request has already arrived.
+    command.args(["--blobKeepAliveTimeout", "600"]);
     command
         .args(["--blobHost", "127.0.0.1", "--blobPort"])
         .arg(port.number().to_string())
