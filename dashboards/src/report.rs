@@ -80,7 +80,6 @@ pub struct ReportModel {
 pub struct Verdict {
     /// Whether it is good or bad.
     pub tone: Tone,
-    /// The sentence.
     pub sentence: String,
     /// What qualifies it, worst first.
     pub because: Vec<String>,
@@ -147,7 +146,6 @@ pub struct EntryKind {
     pub place: String,
 }
 
-/// One cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     /// `source` or `target`.
@@ -163,7 +161,6 @@ pub struct Cluster {
 pub struct PlanInForce {
     /// Since when.
     pub at: At,
-    /// Its hash.
     pub hash: String,
     /// The entry that holds it completely.
     pub entry: u64,
@@ -172,7 +169,6 @@ pub struct PlanInForce {
 /// Where one group stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its name.
     pub name: String,
     /// Whether that is good or bad.
     pub tone: Tone,
@@ -303,7 +299,6 @@ pub struct State {
     pub at: At,
     /// After the beginning of the move.
     pub after: Millis,
-    /// Its name.
     pub name: String,
     /// Whether it is good or bad.
     pub tone: Tone,
@@ -313,10 +308,8 @@ pub struct State {
     pub entry: u64,
 }
 
-/// One gate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gate {
-    /// Its name.
     pub name: String,
     /// Whether its verdict is good or bad.
     pub tone: Tone,
@@ -324,7 +317,6 @@ pub struct Gate {
     pub verdict: String,
     /// What was observed.
     pub observed: String,
-    /// The limit.
     pub limit: String,
     /// Why.
     pub reason: String,
@@ -397,9 +389,7 @@ pub struct Request {
 /// One mirrored topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
-    /// Its name.
     pub name: String,
-    /// Its partitions.
     pub partitions: Count,
     /// Its id on the source.
     pub source_id: String,
@@ -427,7 +417,6 @@ pub struct Chain {
     pub tone: Tone,
     /// The same in words.
     pub verdict: String,
-    /// Entries.
     pub entries: Count,
     /// Hash of the last one.
     pub head: String,

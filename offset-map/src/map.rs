@@ -52,7 +52,6 @@ pub enum AppendError {
         "run {run:?} is empty, negative or too long; fix: append at least one record at a non-negative offset"
     )]
     Malformed {
-        /// The run.
         run: Run,
     },
     /// The run begins before the map's end and is not a replay of what is mapped.
@@ -61,7 +60,6 @@ pub enum AppendError {
          partition, because its mirror and its map disagree"
     )]
     OutOfOrder {
-        /// The run.
         run: Run,
         /// The map's end on the source.
         source_end: SourceOffset,

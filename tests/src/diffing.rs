@@ -29,9 +29,7 @@ pub const WRITTEN_MAX: Duration = Duration::from_secs(60);
 
 /// Apache Kafka as the source, Towpath's broker as the target.
 pub struct Clusters {
-    /// The source.
     pub source: Cluster,
-    /// The target.
     pub target: Cluster,
     /// The source's processes.
     pub kafka: Kafka,

@@ -35,9 +35,7 @@ impl std::fmt::Debug for Blob {
 pub struct Record {
     /// The topic's name.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
-    /// The offset.
     pub offset: i64,
     /// UTC milliseconds; -1: none.
     pub timestamp_ms: i64,

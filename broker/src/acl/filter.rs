@@ -6,7 +6,6 @@ use crate::principal::Principal;
 /// Which ACLs are meant. `None` stands for any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclFilter {
-    /// The type of the resource.
     pub resource_type: Option<ResourceType>,
     /// The name, compared as `pattern` says.
     pub name: Option<String>,
@@ -14,9 +13,7 @@ pub struct AclFilter {
     pub pattern: PatternFilter,
     /// The principal, as `User:NAME`. `User:*` means the ACLs for everybody, not all ACLs.
     pub principal: Option<String>,
-    /// The host.
     pub host: Option<String>,
-    /// The operation.
     pub operation: Option<Operation>,
     /// Allow or deny.
     pub permission: Option<Permission>,

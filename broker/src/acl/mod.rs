@@ -54,18 +54,14 @@ impl fmt::Display for Acl {
 /// A resource that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resource<'a> {
-    /// Its type.
     pub resource_type: ResourceType,
-    /// Its name.
     pub name: &'a str,
 }
 
 impl<'a> Resource<'a> {
-    /// The cluster.
     pub const CLUSTER: Resource<'static> =
         Resource { resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
 
-    /// A topic.
     pub fn topic(name: &'a str) -> Resource<'a> {
         Resource { resource_type: ResourceType::Topic, name }
     }
@@ -75,7 +71,6 @@ impl<'a> Resource<'a> {
         Resource { resource_type: ResourceType::Group, name }
     }
 
-    /// A transactional id.
     pub fn transactional_id(name: &'a str) -> Resource<'a> {
         Resource { resource_type: ResourceType::TransactionalId, name }
     }

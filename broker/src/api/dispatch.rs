@@ -43,7 +43,6 @@ pub struct Dispatch {
 
 /// A request, without its body, as handlers get it.
 pub struct Call {
-    /// The broker.
     pub broker: Arc<BrokerState>,
     /// The client that sent it.
     pub client: ClientContext,

@@ -107,7 +107,6 @@ pub struct Account {
     pub what: &'static str,
     /// How many.
     pub objects: u64,
-    /// Their bytes.
     pub bytes: u64,
 }
 
@@ -146,7 +145,6 @@ pub enum FindingKind {
 /// One thing that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The kind.
     pub kind: FindingKind,
     /// The object's name in the store.
     pub object: String,

@@ -42,7 +42,6 @@ pub(crate) struct Written {
 pub(crate) enum Replaced {
     /// It replaced ranges.
     Applied {
-        /// The object.
         object: ObjectId,
         /// How many of its ranges were in the index right afterwards.
         ranges: u32,

@@ -14,11 +14,9 @@ use super::{IndexPage, ObjectId, Totals};
 /// Offsets inside may have gaps (compaction, mirrored gaps); ranges of one partition never overlap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct SegmentRange {
-    /// The topic.
     pub topic_id: Uuid,
     /// The partition's index.
     pub partition: i32,
-    /// The object.
     pub object: ObjectId,
     /// First offset covered.
     pub base_offset: i64,

@@ -13,7 +13,6 @@ use crate::storage::WalError;
 pub struct PartitionName {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// The topic's id.
     pub topic_id: Uuid,
     /// The partition's index.
     pub index: i32,
@@ -66,7 +65,6 @@ pub enum Refusal {
     /// A gap or a step back in an idempotent producer's sequence numbers.
     #[error("producer {producer_id} sent sequence {found}, expected {expected}")]
     OutOfOrderSequence {
-        /// The producer.
         producer_id: i64,
         /// The next sequence number.
         expected: i32,
@@ -81,7 +79,6 @@ pub enum Refusal {
     /// A producer epoch below the one known: a newer instance of that producer is active.
     #[error("producer {producer_id} sent epoch {found}, but the current epoch is {current}")]
     ProducerEpoch {
-        /// The producer.
         producer_id: i64,
         /// The epoch known.
         current: i16,
@@ -173,7 +170,6 @@ pub enum Refusal {
         offset: i64,
         /// First offset available.
         log_start: i64,
-        /// The high watermark.
         high_watermark: i64,
     },
     /// Too many bytes wait for the WAL, or for their upload to the object store.
@@ -321,7 +317,6 @@ pub enum ReadError {
         offset: i64,
         /// First offset available.
         log_start: i64,
-        /// The high watermark.
         high_watermark: i64,
     },
     /// A segment could not be read now.
@@ -341,7 +336,6 @@ pub enum ReadError {
         partition: PartitionName,
         /// The offset asked for.
         offset: i64,
-        /// The object.
         object: String,
         /// What is wrong.
         reason: String,

@@ -78,7 +78,6 @@ use crate::metadata::entry::{Entry, LogStartAdvanced, Rejection};
 use crate::metadata::{Image, MirrorState, PartitionSegments, ProposeError, TopicImage};
 use crate::storage::{FencedBy, Owner, WalError};
 
-/// One partition.
 pub struct Partition {
     pub(crate) name: PartitionName,
     pub(crate) shared: Arc<PartitionContext>,

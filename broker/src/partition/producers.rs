@@ -19,7 +19,6 @@ pub(crate) struct Written {
     pub last_offset: i64,
 }
 
-/// One producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub epoch: i16,

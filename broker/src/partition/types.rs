@@ -85,7 +85,6 @@ pub enum Isolation {
 /// A transaction whose records a `read_committed` reader skips, as a fetch response lists it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// The producer's id.
     pub producer_id: i64,
     /// Its first record.
     pub first_offset: i64,
@@ -100,7 +99,6 @@ pub struct ReadResult {
     ///
     /// [`Partition::fetch`]: super::Partition::fetch
     pub in_files: Vec<FilePages>,
-    /// The high watermark.
     pub high_watermark: i64,
     /// The last stable offset.
     pub last_stable: i64,
@@ -141,9 +139,7 @@ pub struct Offsets {
 /// One active producer of a partition (Kafka's DescribeProducers).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerRow {
-    /// Its id.
     pub producer_id: i64,
-    /// Its epoch.
     pub producer_epoch: i16,
     /// Last sequence number, or -1.
     pub last_sequence: i32,
@@ -158,7 +154,6 @@ pub struct ProducerRow {
 /// A timestamp and the offset that carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetAndTime {
-    /// The offset.
     pub offset: i64,
     /// Its timestamp (UTC ms).
     pub timestamp_ms: i64,

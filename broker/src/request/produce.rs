@@ -35,7 +35,6 @@ impl ProduceData {
 /// The data for one topic.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TopicData {
-    /// The topic.
     pub topic: TopicRef,
     /// By partition.
     pub partitions: Vec<PartitionData>,

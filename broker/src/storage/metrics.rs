@@ -8,7 +8,6 @@ use prometheus::{
 use super::maintenance::MaintenanceMetrics;
 use crate::jobs::JobHealth;
 
-/// Metrics of the WAL.
 #[derive(Clone)]
 pub struct WalMetrics {
     /// `None` for a WAL outside a broker.
@@ -100,7 +99,6 @@ pub struct StorageMetrics {
     pub block_cache_lookups: IntCounterVec,
     /// Throttled appends, by the bound that was reached.
     pub throttled: IntCounterVec,
-    /// Bytes appended.
     pub appended_bytes: IntCounter,
     /// Bytes read, by source (`tail`, `segment`).
     pub read_bytes: IntCounterVec,

@@ -52,7 +52,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// One topic of the family.
 pub struct Topic {
-    /// Its name.
     pub name: &'static str,
     /// How many partitions it has.
     pub partitions: i32,
@@ -60,7 +59,6 @@ pub struct Topic {
 
 /// One group of the family.
 pub struct Group {
-    /// Its name.
     pub name: &'static str,
     /// librdkafka's `partition.assignment.strategy`.
     pub assignor: &'static str,

@@ -27,9 +27,7 @@ pub enum Side {
 pub struct RecordPosition {
     /// Index of the topic in [`Ledger`].
     pub topic: usize,
-    /// The partition.
     pub partition: i32,
-    /// The offset.
     pub offset: i64,
 }
 
@@ -51,7 +49,6 @@ pub struct Delivery {
 /// What one group has been given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupTotals {
-    /// The group.
     pub group: String,
     /// Records of its topics that were acknowledged.
     pub produced: u64,

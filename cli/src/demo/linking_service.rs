@@ -75,7 +75,6 @@ impl MoveKind {
 pub struct DiffSeen {
     /// Records of the source that were compared.
     pub records: u64,
-    /// Differences.
     pub differences: u64,
 }
 

@@ -62,7 +62,6 @@ impl ProgressLog {
 /// One move of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveReport {
-    /// The group.
     pub group: String,
     /// `cutover` or `rollback`.
     pub verb: String,

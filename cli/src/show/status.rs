@@ -37,7 +37,6 @@ pub struct View {
     pub live: bool,
 }
 
-/// One family.
 pub fn family(status: &FamilyStatus, view: View) -> String {
     let mut parts = vec![verdict(status)];
     if is_over(status) {

@@ -132,7 +132,6 @@ pub enum LogError {
     /// The entry is too large.
     #[error("an entry of {size_bytes} bytes is larger than {max_bytes}; split it")]
     TooLarge {
-        /// Its size.
         size_bytes: usize,
         /// The bound.
         max_bytes: usize,

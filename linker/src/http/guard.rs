@@ -32,7 +32,6 @@ pub enum Caller {
     Holder {
         /// The token's name.
         name: String,
-        /// Its role.
         role: Role,
     },
 }

@@ -8,7 +8,6 @@ use super::{Acl, Client, EVERYBODY, Operation, ResourceType, WILDCARD, denies, i
 /// What a group's consumers need: its topics and the group itself.
 #[derive(Clone, Copy, Debug)]
 pub struct Consumers<'a> {
-    /// The group.
     pub group: &'a str,
     /// The topics that it reads.
     pub topics: &'a [String],

@@ -48,7 +48,6 @@ pub enum TimestampType {
 /// One record as a reader saw it, with its offset in the source's numbering.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The offset.
     pub offset: i64,
     /// The timestamp, ms since the epoch; -1 where there is none.
     pub timestamp_ms: i64,

@@ -31,9 +31,7 @@ pub struct ClusterIdentity {
 /// One translated position of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Translation {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
     /// Next record to read on the source.
     pub source_offset: i64,
@@ -67,9 +65,7 @@ pub struct WorkerIdentity {
 /// How far a partition has been compared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionCompared {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
     /// First source offset that was compared.
     pub from: i64,
@@ -120,9 +116,7 @@ pub struct FilledRange {
 /// Two digests of one range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeCompared {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
     /// First source offset.
     pub from: i64,
@@ -145,9 +139,7 @@ pub struct RangeCompared {
 /// One difference, without what the records contain unless the plan allows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DifferenceSample {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
     /// The record's offset in the source's numbering.
     pub offset: i64,
@@ -170,7 +162,6 @@ pub struct GateRecord {
     pub observed: Option<String>,
     /// How old the observation was, ms.
     pub age_ms: Option<u64>,
-    /// The verdict.
     pub verdict: Verdict,
     /// Whether a person accepted it nevertheless.
     pub accepted: bool,
@@ -213,14 +204,12 @@ pub enum Body {
     },
     /// A plan is in force from here on.
     PlanAdopted {
-        /// Its hash.
         plan_hash: PlanHash,
         /// Its complete canonical form.
         plan: String,
     },
     /// The plan of a completed family has other budgets or measurements from here on.
     PlanAmended {
-        /// Its hash.
         plan_hash: PlanHash,
         /// Its complete canonical form.
         plan: String,
@@ -232,13 +221,11 @@ pub enum Body {
     },
     /// A topic is mirrored from here on.
     TopicLinked {
-        /// The topic.
         topic: String,
         /// Its id on the source.
         source_topic_id: String,
         /// Its id on the target.
         target_topic_id: String,
-        /// Its partitions.
         partitions: i32,
         /// Configs that differ between the sides, each as `name: source value, target value, why`.
         config_differences: Vec<String>,
@@ -285,9 +272,7 @@ pub enum Body {
     },
     /// A partition's mirror stopped.
     PartitionHalted {
-        /// The topic.
         topic: String,
-        /// The partition.
         partition: i32,
         /// What happened.
         reason: String,
@@ -296,9 +281,7 @@ pub enum Body {
     },
     /// Records that the source had deleted before the mirror read them.
     Lost {
-        /// The topic.
         topic: String,
-        /// The partition.
         partition: i32,
         /// First source offset.
         from: i64,
@@ -309,7 +292,6 @@ pub enum Body {
     },
     /// Ranges were read on both sides and their digests compared.
     RangesCompared {
-        /// The ranges.
         ranges: Vec<RangeCompared>,
         /// The workers that have computed digests of these ranges.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -352,9 +334,7 @@ pub enum Body {
     },
     /// The gates of a verb were evaluated.
     GatesEvaluated {
-        /// The group.
         group: String,
-        /// The verb.
         verb: MoveKind,
         /// The verdict over all.
         verdict: Verdict,
@@ -390,9 +370,7 @@ pub enum Body {
     },
     /// A group changed its state.
     GroupChanged {
-        /// The group.
         group: String,
-        /// The attempt.
         attempt: u64,
         /// Which way it goes.
         verb: Option<MoveKind>,
@@ -408,13 +386,10 @@ pub enum Body {
     },
     /// The fence at the source stands.
     Fenced {
-        /// The group.
         group: String,
-        /// The attempt.
         attempt: u64,
         /// The fence member's id.
         member_id: String,
-        /// Its generation.
         generation: i32,
         /// The members that were evicted.
         evicted: Vec<MemberTrace>,
@@ -424,7 +399,6 @@ pub enum Body {
     },
     /// The fence on the source, or the hold on a Kafka target, has expired.
     FenceLapsed {
-        /// The group.
         group: String,
         /// Last known to stand, ms since the epoch.
         from_ms: i64,
@@ -440,9 +414,7 @@ pub enum Body {
     },
     /// The target was lost, and a person let the group read on at the source without it.
     TargetLost {
-        /// The group.
         group: String,
-        /// The attempt.
         attempt: u64,
         /// Who, as the journal has it.
         actor: String,
@@ -451,16 +423,13 @@ pub enum Body {
     },
     /// The fence at the source has left.
     FenceReleased {
-        /// The group.
         group: String,
         /// Why.
         reason: String,
     },
     /// The positions that a group resumes at.
     FinalOffsets {
-        /// The group.
         group: String,
-        /// The attempt.
         attempt: u64,
         /// Which way it goes.
         verb: MoveKind,
@@ -469,9 +438,7 @@ pub enum Body {
     },
     /// The positions that a group was seen to resume at.
     Resumed {
-        /// The group.
         group: String,
-        /// The attempt.
         attempt: u64,
         /// On which side.
         side: Side,
@@ -483,11 +450,8 @@ pub enum Body {
     },
     /// A pause in deliveries that a move caused.
     PauseMeasured {
-        /// The group.
         group: String,
-        /// The attempt.
         attempt: u64,
-        /// The verb.
         verb: MoveKind,
         /// Which pause.
         kind: PauseKind,
@@ -503,9 +467,7 @@ pub enum Body {
     Straggler {
         /// The group, or the topic's producer.
         group: String,
-        /// The topic.
         topic: String,
-        /// The partition.
         partition: i32,
         /// The position in the group's journal record.
         expected: i64,
@@ -516,14 +478,12 @@ pub enum Body {
     },
     /// The way back of a group was given up.
     Completed {
-        /// The group.
         group: String,
         /// The durable stop that was proven, or the acceptance.
         stop: String,
     },
     /// The producers of the family were moved, or a move of theirs was given up.
     ProducersChanged {
-        /// The attempt.
         attempt: u64,
         /// Which way it went.
         verb: MoveKind,
@@ -589,7 +549,6 @@ pub enum Body {
     /// Members were removed from a group before they could commit, or may have been. Their uncommitted records
     /// are redelivered.
     MembersEvicted {
-        /// The group.
         group: String,
         /// Which members, and on which side.
         sentence: String,

@@ -33,7 +33,6 @@ impl Line {
         Ok(Self { hash, json: json.to_string() })
     }
 
-    /// The entry.
     pub fn entry(&self) -> Result<Entry, String> {
         serde_json::from_slice(self.json.as_bytes())
             .map_err(|error| format!("the entry cannot be parsed: {error}"))
@@ -53,11 +52,9 @@ pub struct ChainHead {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}; fix: {}", self.message(), ChainError::FIX)]
 pub struct ChainError {
-    /// The family.
     pub family: String,
     /// Which entry.
     pub sequence: u64,
-    /// Why.
     pub why: String,
 }
 

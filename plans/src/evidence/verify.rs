@@ -76,7 +76,6 @@ impl std::fmt::Display for Verified {
 pub struct Broken {
     /// The number of the first entry that does not hold; `None` when it is the header.
     pub entry: Option<u64>,
-    /// Why.
     pub why: String,
 }
 

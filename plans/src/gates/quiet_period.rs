@@ -112,7 +112,6 @@ impl WriteHistory {
     }
 }
 
-/// The quiet period of one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicQuietPeriod {
     /// The time of the last direct write, in milliseconds since the epoch.

@@ -14,7 +14,6 @@ use super::selector::TopicSelector;
 pub struct PlanFile {
     /// The file's name, as problems carry it.
     pub file: String,
-    /// The plan.
     pub plan: Plan,
     pub(crate) positions: BTreeMap<String, (u64, u64)>,
 }

@@ -56,7 +56,6 @@ pub struct Setting {
 pub enum SettingSource {
     /// The plan says so, and the default is another.
     Plan,
-    /// The default.
     Default,
 }
 

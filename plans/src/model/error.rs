@@ -12,7 +12,6 @@ use crate::discovery::printable;
 pub struct Problem {
     /// The file's name, as it was given.
     pub file: String,
-    /// The line.
     pub line: u64,
     /// The column, in characters.
     pub column: u64,
@@ -38,7 +37,6 @@ impl fmt::Display for Problem {
 /// A plan that was refused, with every problem that was found, in the file's order. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlanError {
-    /// The problems.
     pub problems: Vec<Problem>,
 }
 

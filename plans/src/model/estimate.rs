@@ -7,7 +7,6 @@ use super::plan::Plan;
 /// What one source broker leads of the plan's topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerLoad {
-    /// The broker's id.
     pub broker_id: i32,
     /// Bytes that its partitions hold now (DescribeLogDirs, leaders only).
     pub held_bytes: u64,

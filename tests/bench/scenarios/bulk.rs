@@ -53,7 +53,6 @@ pub async fn measure_on(turn: &Turn<'_>, topic: &str, bulk: Bulk) -> Result<Valu
     Ok(figures(&wrote, &cost))
 }
 
-/// The figures.
 pub fn figures(wrote: &Wrote, cost: &Cost) -> Values {
     const GB_PER_GIB: f64 = 1.073_741_824;
     let mut figures = values([

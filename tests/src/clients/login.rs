@@ -14,7 +14,6 @@ pub enum Credentials<'a> {
     Password {
         /// As `sasl.mechanism` has it.
         mechanism: &'a str,
-        /// The user.
         user: &'a str,
         /// The user's password, or a wrong one.
         password: &'a str,

@@ -13,7 +13,6 @@ const DESCRIBED_MAX: usize = 20;
 /// A record as a reader got it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Its offset.
     pub offset: i64,
     /// The name that its value begins with.
     pub name: Option<Name>,

@@ -28,12 +28,10 @@ const FAILED_STARTS_MAX: usize = 5;
 pub struct KillReport {
     /// The write-ahead log.
     pub wal: String,
-    /// The store.
     pub store: &'static str,
     /// The version of Apache Kafka, if it ran instead of Towpath's broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka: Option<String>,
-    /// The seed.
     pub seed: u64,
     /// SIGKILLs, those of restarts and the last one included.
     pub kills: usize,

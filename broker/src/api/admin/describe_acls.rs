@@ -24,7 +24,6 @@ pub fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ResponseError::InvalidRequest, message)
 }
 
-/// Answers one DescribeAcls request.
 pub async fn handle(
     broker: &BrokerState,
     _ctx: &ClientContext,

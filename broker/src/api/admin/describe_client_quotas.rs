@@ -13,7 +13,6 @@ use crate::client::ClientContext;
 use crate::metadata::entry::{EntityName, PerSecond, Quota, QuotaEntity};
 use crate::state::BrokerState;
 
-/// Answers one DescribeClientQuotas request.
 pub async fn handle(
     broker: &BrokerState,
     _ctx: &ClientContext,

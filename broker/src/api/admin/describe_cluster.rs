@@ -14,7 +14,6 @@ use crate::state::BrokerState;
 /// `endpoint_type` of brokers (KIP-919); 2 would be KRaft controllers, which this cluster has none of.
 const ENDPOINT_BROKERS: i8 = 1;
 
-/// Answers one DescribeCluster request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

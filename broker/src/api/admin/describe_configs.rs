@@ -64,13 +64,11 @@ pub struct Described {
 pub struct Synonym {
     /// The key: topic configs have other names on brokers (`log.retention.ms` for `retention.ms`).
     pub name: &'static str,
-    /// The value.
     pub value: String,
     /// Where it is set.
     pub source: Source,
 }
 
-/// Answers one DescribeConfigs request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -15,7 +15,6 @@ use crate::state::BrokerState;
 /// Kafka's value for a volume of unknown size.
 const UNKNOWN_BYTES: i64 = -1;
 
-/// Answers one DescribeLogDirs request.
 pub async fn handle(
     broker: &BrokerState,
     _ctx: &ClientContext,

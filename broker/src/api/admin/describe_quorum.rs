@@ -14,7 +14,6 @@ use crate::state::BrokerState;
 /// Kafka describes the quorum of partition 0 of this topic.
 const METADATA_LOG: &str = "__cluster_metadata";
 
-/// Answers one DescribeQuorum request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -18,7 +18,6 @@ use crate::state::BrokerState;
 /// Most partitions of one page, whatever the client requests (Kafka's `max.request.partition.size.limit`).
 const PAGE_PARTITIONS_MAX: usize = 2_000;
 
-/// Answers one DescribeTopicPartitions request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

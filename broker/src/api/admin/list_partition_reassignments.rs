@@ -14,7 +14,6 @@ use crate::api::topics::topic_name;
 use crate::client::ClientContext;
 use crate::state::BrokerState;
 
-/// Answers one ListPartitionReassignments request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -11,7 +11,6 @@ use crate::client::ClientContext;
 use crate::security::{Refused, Step};
 use crate::state::BrokerState;
 
-/// Answers one SaslAuthenticate request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

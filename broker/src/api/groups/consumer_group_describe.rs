@@ -26,7 +26,6 @@ use crate::state::BrokerState;
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-/// Answers one ConsumerGroupDescribe request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -15,7 +15,6 @@ const API: &str = "ConsumerGroupHeartbeat";
 /// The rebalance timeout of a member that has not changed it.
 const UNCHANGED: i32 = -1;
 
-/// Answers one ConsumerGroupHeartbeat request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -7,7 +7,6 @@ use crate::acl::{Operation, Resource};
 use crate::client::ClientContext;
 use crate::state::BrokerState;
 
-/// Answers one DeleteGroups request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -19,7 +19,6 @@ const DEAD: &str = "Dead";
 /// From this version on such a group also has an error (KIP-1043).
 const NOT_FOUND_SINCE: i16 = 6;
 
-/// Answers one DescribeGroups request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -26,7 +26,6 @@ const TRANSACTION: i8 = 1;
 /// waits for ever. Kafka names the previous coordinator until it has a new one.
 const TAKEOVER_WAIT: Duration = Duration::from_secs(4);
 
-/// Answers one FindCoordinator request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

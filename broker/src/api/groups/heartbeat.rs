@@ -6,7 +6,6 @@ use crate::client::ClientContext;
 use crate::group::Forwarder;
 use crate::state::{BrokerState, check_member};
 
-/// Answers one Heartbeat request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -16,7 +16,6 @@ const NULLABLE_PROTOCOL_SINCE: i16 = 7;
 /// A client lists one protocol for each of its assignors. The coordinator compares those of all members pairwise.
 const PROTOCOLS_MAX: usize = 32;
 
-/// Answers one JoinGroup request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

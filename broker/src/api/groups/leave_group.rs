@@ -12,7 +12,6 @@ use crate::state::{BrokerState, check_member};
 /// From this version on a request lists members, each with its own result (KIP-345).
 const BATCHED_SINCE: i16 = 3;
 
-/// Answers one LeaveGroup request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

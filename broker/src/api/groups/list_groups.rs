@@ -8,7 +8,6 @@ use crate::acl::{Operation, Resource};
 use crate::client::ClientContext;
 use crate::state::BrokerState;
 
-/// Answers one ListGroups request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

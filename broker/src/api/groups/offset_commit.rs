@@ -14,7 +14,6 @@ use crate::state::BrokerState;
 /// Versions 2 to 4 carry a retention time.
 const RETENTION_UNTIL: i16 = 4;
 
-/// Answers one OffsetCommit request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

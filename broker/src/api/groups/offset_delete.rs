@@ -10,7 +10,6 @@ use crate::acl::{Operation, Resource};
 use crate::client::ClientContext;
 use crate::state::BrokerState;
 
-/// Answers one OffsetDelete request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

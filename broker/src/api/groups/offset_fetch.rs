@@ -32,7 +32,6 @@ const CONCURRENT_GROUPS_MAX: usize = 1_000;
 /// The error of a topic that the client may not describe.
 const TOPIC_REFUSED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
-/// Answers one OffsetFetch request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -9,7 +9,6 @@ use crate::group::Forwarder;
 use crate::group::classic::SyncInput;
 use crate::state::{BrokerState, check_member};
 
-/// Answers one SyncGroup request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -16,7 +16,6 @@ use crate::WalKind;
 use crate::inspect::Stored;
 use crate::state::BrokerState;
 
-/// Responds to one InspectStore request.
 pub async fn handle(broker: &BrokerState, request: InspectStoreRequest) -> InspectStoreResponse {
     respond(broker, request).await.unwrap_or_else(|problem| {
         let (code, fix) = (ResponseError::KafkaStorageError.code(), problem.fix());

@@ -7,7 +7,6 @@ use crate::client::ClientContext;
 use crate::group::Forwarder;
 use crate::state::BrokerState;
 
-/// Answers one LinkGroup request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

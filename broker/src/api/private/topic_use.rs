@@ -12,7 +12,6 @@ use crate::cluster::PeerRequest;
 use crate::state::BrokerState;
 use crate::topic_use::agreed_owners;
 
-/// Responds to one TopicUse request.
 pub async fn handle(broker: &BrokerState, request: TopicUseRequest) -> TopicUseResponse {
     if let Some(claims) = &request.claims {
         broker.forwarding.claimed_by(claims);

@@ -16,7 +16,6 @@ use crate::metadata::{Image, validate_topic_name};
 use crate::partition::ProducerRow;
 use crate::state::BrokerState;
 
-/// Answers one DescribeProducers request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

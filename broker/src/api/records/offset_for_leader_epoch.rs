@@ -13,7 +13,6 @@ use crate::client::ClientContext;
 use crate::metadata::Image;
 use crate::state::BrokerState;
 
-/// Answers one OffsetForLeaderEpoch request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

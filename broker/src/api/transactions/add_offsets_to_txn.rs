@@ -18,7 +18,6 @@ const PRODUCER_FENCED_SINCE: i16 = 2;
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Answers one AddOffsetsToTxn request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -17,7 +17,6 @@ use crate::state::BrokerState;
 const API: &str = "AddPartitionsToTxn";
 const PRODUCER_FENCED_SINCE: i16 = 2;
 
-/// Answers one AddPartitionsToTxn request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -12,7 +12,6 @@ use crate::client::ClientContext;
 use crate::state::BrokerState;
 use crate::transaction::Transaction;
 
-/// Answers one DescribeTransactions request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -13,7 +13,6 @@ const PRODUCER_FENCED_SINCE: i16 = 2;
 /// From this version on, each transaction has an epoch of its own (KIP-890).
 const EPOCH_BUMP_SINCE: i16 = 5;
 
-/// Answers one EndTxn request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

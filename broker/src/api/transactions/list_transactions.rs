@@ -28,7 +28,6 @@ const STATES: [&str; 8] = [
 const PATTERN_BYTES_MAX: usize = 32 * 1024;
 const COMPILED_BYTES_MAX: usize = 1024 * 1024;
 
-/// Answers one ListTransactions request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -19,7 +19,6 @@ const TRANSACTION_ABORTABLE_SINCE: i16 = 4;
 /// From this version on, no AddOffsetsToTxn precedes the request (KIP-890).
 const IMPLICIT_SINCE: i16 = 5;
 
-/// Answers one TxnOffsetCommit request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -26,7 +26,6 @@ const DURABLE_WITHIN: Duration = Duration::from_secs(30);
 /// Resolves with the error code of a queued marker.
 type Queued = BoxFuture<'static, i16>;
 
-/// Answers one WriteTxnMarkers request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

@@ -74,7 +74,6 @@ pub(super) struct Done {
     pub is_full: bool,
 }
 
-/// One pass.
 pub(super) struct Pass {
     shared: Arc<PartitionContext>,
     partition: Arc<Partition>,

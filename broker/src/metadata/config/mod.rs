@@ -87,7 +87,6 @@ impl ConfigType {
 pub enum Rule {
     /// Any value of its type.
     Any,
-    /// Not empty.
     NotEmpty,
     /// A number of at least this.
     AtLeast(i64),
@@ -97,7 +96,6 @@ pub enum Rule {
     Fraction,
     /// One of these words; for a list, each item.
     OneOf(&'static [&'static str]),
-    /// A UUID.
     Uuid,
 }
 

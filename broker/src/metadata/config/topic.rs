@@ -4,11 +4,9 @@ use super::{ConfigDef, ConfigType, Rule};
 
 /// The only link that may append to a mirror topic.
 pub const MIRROR_LINK: &str = "towpath.mirror.link";
-/// The id of the source cluster.
 pub const MIRROR_SOURCE_CLUSTER_ID: &str = "towpath.mirror.source.cluster.id";
 /// The topic's id at the source, to detect a topic that was deleted and created again.
 pub const MIRROR_SOURCE_TOPIC_ID: &str = "towpath.mirror.source.topic.id";
-/// The mirror's state.
 pub const MIRROR_STATE: &str = "towpath.mirror.state";
 /// How often the topic's producers have returned from here to the source.
 pub const MIRROR_RETURNS: &str = "towpath.mirror.returns";

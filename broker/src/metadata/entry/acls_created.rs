@@ -11,7 +11,6 @@ use crate::metadata::image::Image;
 /// Adds ACLs; those that exist already are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclsCreated {
-    /// The ACLs.
     pub acls: Vec<Acl>,
 }
 

@@ -11,7 +11,6 @@ use crate::metadata::image::Image;
 /// Removes ACLs; those that do not exist are ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclsDeleted {
-    /// The ACLs.
     pub acls: Vec<Acl>,
 }
 

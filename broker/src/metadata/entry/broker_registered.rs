@@ -12,7 +12,6 @@ use crate::metadata::image::{BrokerImage, Image};
 /// Rejected if the broker must be alone and another one is registered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRegistered {
-    /// Its node id.
     pub node_id: i32,
     /// Advertised host.
     pub host: String,

@@ -11,7 +11,6 @@ use crate::metadata::image::Image;
 pub struct ClusterCreated {
     /// As Kafka clients see it: 22 characters, a base64 UUID.
     pub cluster_id: String,
-    /// The store's id.
     pub store_id: Uuid,
 }
 

@@ -10,9 +10,7 @@ use crate::metadata::image::Image;
 /// Follows the [`super::SegmentsMerged`] of the pass. Repeating it is no error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompactionAdvanced {
-    /// The topic.
     pub topic_id: Uuid,
-    /// The partition.
     pub partition: i32,
     /// The first offset that no pass has compacted yet.
     pub offset: i64,

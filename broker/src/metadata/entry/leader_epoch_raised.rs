@@ -11,9 +11,7 @@ use crate::metadata::image::{EpochStart, Image};
 /// error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderEpochRaised {
-    /// The topic.
     pub topic_id: Uuid,
-    /// The partition.
     pub partition: i32,
     /// The new epoch: above the current one, or equal if that has no start offset yet.
     pub epoch: i32,

@@ -17,9 +17,7 @@ pub struct LogStartAdvanced {
     pub node_id: i32,
     /// Its registration.
     pub epoch: i64,
-    /// The topic.
     pub topic_id: Uuid,
-    /// The partition.
     pub partition: i32,
     /// The new first offset.
     pub offset: i64,

@@ -224,7 +224,6 @@ pub enum Rejection {
     /// The topic has no such partition.
     #[error("topic {topic_id} has no partition {partition}")]
     UnknownPartition {
-        /// The topic.
         topic_id: Uuid,
         /// The requested index.
         partition: i32,
@@ -238,7 +237,6 @@ pub enum Rejection {
     /// A topic has 1 to [`PARTITIONS_MAX`] partitions.
     #[error("topic '{topic}' cannot have {asked} partitions: this broker supports 1 to {max} per topic; fix: {fix}", max = PARTITIONS_MAX, fix = partition_limit_fix(.asked))]
     PartitionLimit {
-        /// The topic.
         topic: String,
         /// The requested count.
         asked: i32,
@@ -254,7 +252,6 @@ pub enum Rejection {
          more than {held}, or create another topic"
     )]
     PartitionCount {
-        /// The topic.
         topic: String,
         /// The requested count.
         asked: i32,
@@ -264,9 +261,7 @@ pub enum Rejection {
     /// The log start only moves forward.
     #[error("the log start of {topic_id}-{partition} is {held} and cannot go back to {asked}")]
     LogStartBackward {
-        /// The topic.
         topic_id: Uuid,
-        /// The partition.
         partition: i32,
         /// The current log start.
         held: i64,
@@ -276,9 +271,7 @@ pub enum Rejection {
     /// The compacted offset only moves forward.
     #[error("{topic_id}-{partition} is compacted up to offset {held} and cannot go back to {asked}")]
     CompactionBackward {
-        /// The topic.
         topic_id: Uuid,
-        /// The partition.
         partition: i32,
         /// The current offset.
         held: i64,
@@ -288,9 +281,7 @@ pub enum Rejection {
     /// Leader epochs only rise, and so do their start offsets.
     #[error("the leader epoch of {topic_id}-{partition} is {held} and cannot become {asked} at this offset")]
     LeaderEpochBackward {
-        /// The topic.
         topic_id: Uuid,
-        /// The partition.
         partition: i32,
         /// The current epoch.
         held: i32,
@@ -303,9 +294,7 @@ pub enum Rejection {
          committed"
     )]
     RangeOverlaps {
-        /// The topic.
         topic_id: Uuid,
-        /// The partition.
         partition: i32,
         /// The range's first offset.
         base_offset: i64,
@@ -336,7 +325,6 @@ pub enum Rejection {
     /// Ranges in the index still refer to the object.
     #[error("object {object} still has {live_ranges} live ranges; fix: merge or expire them first")]
     ObjectInUse {
-        /// The object.
         object: ObjectId,
         /// Their number.
         live_ranges: u32,

@@ -12,7 +12,6 @@ use crate::metadata::image::Image;
 /// from now on only objects begun after the tombstone can be committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectDeleted {
-    /// The object.
     pub object: ObjectId,
 }
 

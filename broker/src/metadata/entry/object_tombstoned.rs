@@ -12,7 +12,6 @@ use crate::metadata::image::Image;
 /// grace period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectTombstoned {
-    /// The object.
     pub object: ObjectId,
     /// A version of the image in which no range referred to the object. If the table lacks the object, the
     /// entry is void once any object that was committed later has left the table: it may be this one.

@@ -11,7 +11,6 @@ use crate::metadata::image::Image;
 /// Raises a topic's partition count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionsAdded {
-    /// The topic.
     pub topic_id: Uuid,
     /// The new total.
     pub total: i32,

@@ -84,7 +84,6 @@ pub struct QuotaEntity {
     /// Name of the client's principal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<EntityName>,
-    /// The client id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_id: Option<EntityName>,
     /// The client's address; stands alone.

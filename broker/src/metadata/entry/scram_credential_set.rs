@@ -40,7 +40,6 @@ pub struct ScramCredentialSet {
     pub name: String,
     /// The mechanism that it is for.
     pub mechanism: Hash,
-    /// The credential.
     pub credential: ScramCredential,
 }
 

@@ -15,7 +15,6 @@ use crate::metadata::topic_name::{names_collide, validate_topic_name};
 /// Creates a topic with empty partitions: leader epoch 0, log start 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicCreated {
-    /// Its name.
     pub name: String,
     /// Its id, never used before.
     pub id: Uuid,

@@ -14,7 +14,6 @@ const PURGED_TOPICS_MAX: usize = 10_000;
 /// Deletes a topic with its ranges in the index; its objects lose their references.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicDeleted {
-    /// The topic.
     pub topic_id: Uuid,
 }
 

@@ -19,7 +19,6 @@ pub struct WalBound {
     pub node_id: i32,
     /// The epoch of the registration that binds it.
     pub epoch: i64,
-    /// The WAL's id.
     pub wal_id: Uuid,
     /// The first slot of an object WAL; `None`: it is a disk WAL.
     #[serde(default)]

@@ -31,7 +31,6 @@ pub struct Image {
     pub format: Format,
     /// When the store left [`Format::V1`], if it was created in that format.
     pub(super) upgraded_ms: Option<i64>,
-    /// Topics by name.
     pub topics_by_name: Arc<BTreeMap<String, Arc<TopicImage>>>,
     /// Topics by id, including those in the `trash`.
     pub topics_by_id: Arc<HashMap<Uuid, Arc<TopicImage>>>,
@@ -82,10 +81,8 @@ pub type ScramCredentials = BTreeMap<String, BTreeMap<Hash, ScramCredential>>;
 /// The segment index of one topic, by partition.
 pub(super) type TopicSegments = Vec<Arc<PartitionSegments>>;
 
-/// One topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicImage {
-    /// Its name.
     pub name: String,
     /// Its id, assigned at creation.
     pub id: Uuid,
@@ -118,7 +115,6 @@ impl TopicImage {
     }
 }
 
-/// One partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionImage {
     /// The advertised leader epoch.
@@ -142,7 +138,6 @@ pub struct PartitionImage {
 /// The first offset written under a leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochStart {
-    /// The epoch.
     pub epoch: i32,
     /// Its first offset.
     pub start_offset: i64,
@@ -153,7 +148,6 @@ pub struct EpochStart {
 pub struct MirrorState {
     /// The only link that may append.
     pub link: String,
-    /// The source cluster's id.
     pub source_cluster_id: String,
     /// The topic's id at the source; nil when the source has no topic ids.
     pub source_topic_id: Uuid,
@@ -247,7 +241,6 @@ pub(super) mod text_of_bytes {
 pub struct WalPosition {
     /// The registration under which the slot was written.
     pub epoch: i64,
-    /// The slot.
     pub slot: u64,
     /// How long a broker of that epoch may answer after its last proof that no other broker has taken over
     /// (ms).

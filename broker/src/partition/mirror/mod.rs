@@ -34,7 +34,6 @@ use crate::partition::Durable;
 pub struct MirrorIdentity {
     /// The link's name.
     pub link: String,
-    /// The source's cluster id.
     pub source_cluster_id: String,
     /// The topic's id on the source; nil when the source has no topic ids.
     pub source_topic_id: Uuid,
@@ -45,7 +44,6 @@ pub struct MirrorIdentity {
 pub struct MirrorBatches {
     /// The offset that the link fetched from; -1 without records: a request for the state only.
     pub from_offset: i64,
-    /// The source leader's epoch.
     pub source_leader_epoch: i32,
     /// The source's log start offset.
     pub source_log_start: i64,

@@ -226,7 +226,6 @@ struct InFlight {
     charge: Charge,
 }
 
-/// One connection.
 pub struct Connection<R, W, H> {
     reader: FrameReader<R>,
     /// `None` while a response is written.

@@ -82,7 +82,6 @@ pub(crate) struct Segment {
     pub object: ObjectId,
     /// Its bytes, in order.
     pub chunks: Vec<Bytes>,
-    /// Its size.
     pub size_bytes: u64,
     /// The ranges to commit to the metadata.
     pub ranges: Vec<SegmentRange>,
@@ -95,7 +94,6 @@ pub(crate) struct Segment {
 /// A partition and the offsets that a range covers, gaps at both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cover {
-    /// The topic.
     pub topic_id: Uuid,
     /// The partition's index.
     pub partition: i32,

@@ -64,7 +64,6 @@ impl WalError {
 pub struct StoreFailure {
     /// The kind of request, such as `put`.
     pub request: &'static str,
-    /// The object.
     pub object: String,
     /// The store's error, or that it did not answer.
     pub reason: String,
@@ -147,7 +146,6 @@ pub enum WalOpenError {
     },
     /// Damage before the last record known to be on disk: acknowledged records are lost.
     Damaged {
-        /// The file.
         file: String,
         /// The byte position in the file.
         position: u64,

@@ -30,7 +30,6 @@ const ALIGNMENT: usize = 4096;
 /// The root of a volume has this folder, which only the superuser can read.
 pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
-/// The folder.
 #[derive(Debug)]
 pub(super) struct Folder {
     files: LocalFileSystem,

@@ -72,7 +72,6 @@ pub enum BatchError {
     /// The compressed data does not decompress.
     #[error("{codec:?} data is malformed: {reason}; fix: check the producer and the log for corruption")]
     Decompress {
-        /// The codec.
         codec: Codec,
         /// What the codec's library says.
         reason: String,

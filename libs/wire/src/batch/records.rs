@@ -9,7 +9,6 @@ use crate::varint;
 /// One record. Key, value and headers are slices of the batch (or of its decompressed data).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordView {
-    /// Its offset.
     pub offset: i64,
     /// In ms since the epoch; −1 for none. The batch's max timestamp under LogAppendTime.
     pub timestamp_ms: i64,

@@ -6,7 +6,6 @@ use std::fmt;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
-/// One partition of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct TopicPartition {
     /// The topic's name.
@@ -52,7 +51,6 @@ pub struct ClusterMetadata {
     pub topics: BTreeMap<String, TopicMetadata>,
 }
 
-/// One topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicMetadata {
     /// The id of this incarnation (KIP-516); nil before Kafka 2.8.
@@ -73,7 +71,6 @@ impl TopicMetadata {
     }
 }
 
-/// One partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
     /// The partition's index.

@@ -18,9 +18,7 @@ const VERSIONS: VersionRange = VersionRange { min: 3, max: 8 };
 /// Record batches for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Records {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: i32,
     /// Complete batches of message format 2.
     pub batches: Bytes,

@@ -149,7 +149,6 @@ impl Client {
         Ok(())
     }
 
-    /// The cluster's id.
     pub fn cluster_id(&self) -> String {
         self.inner.cache.cluster_id()
     }

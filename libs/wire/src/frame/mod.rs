@@ -152,7 +152,6 @@ impl Buf for Parts {
 /// The header of a request, and the offset of its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHead {
-    /// The API.
     pub api_key: i16,
     /// Its version, which may be unsupported.
     pub api_version: i16,

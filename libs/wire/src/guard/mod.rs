@@ -26,9 +26,7 @@ pub enum GuardError {
     /// The guard has no schema for it.
     #[error("API {api_key} version {api_version} is not supported; fix: negotiate with ApiVersions first")]
     Unsupported {
-        /// The key.
         api_key: i16,
-        /// The version.
         api_version: i16,
     },
     /// The bytes do not have the shape of the message.
@@ -36,9 +34,7 @@ pub enum GuardError {
         "API {api_key} version {api_version} is malformed at byte {position} ({field}): {reason}; fix: encode it as the Kafka protocol defines"
     )]
     Malformed {
-        /// The key.
         api_key: i16,
-        /// The version.
         api_version: i16,
         /// Offset in the body.
         position: usize,
@@ -52,9 +48,7 @@ pub enum GuardError {
         "API {api_key} version {api_version} would take more than {budget_bytes} bytes to decode; fix: send smaller requests"
     )]
     Budget {
-        /// The key.
         api_key: i16,
-        /// The version.
         api_version: i16,
         /// The budget in bytes.
         budget_bytes: usize,

@@ -86,7 +86,6 @@ pub struct DamagedOffsets {
     pub object: String,
 }
 
-/// One broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BrokerStatus {

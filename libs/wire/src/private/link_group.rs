@@ -227,15 +227,12 @@ pub struct LinkGroupState {
     pub serves_offsets: bool,
 }
 
-/// A member of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkGroupMember {
-    /// The member id.
     pub member_id: String,
     /// The static instance id.
     #[serde(default)]
     pub instance_id: Option<String>,
-    /// The client id.
     #[serde(default)]
     pub client_id: String,
     /// The address that it connects from.

@@ -15,7 +15,6 @@ pub const FORWARDED_ID_INFIX: &str = ".towpath-";
 pub struct LinkTopicsRequest {
     /// The link's name.
     pub link: String,
-    /// The topics.
     pub topics: Vec<String>,
     /// What to do.
     pub op: TopicsOp,

@@ -23,7 +23,6 @@ pub struct MirrorAppendRequest {
 pub struct MirrorAppendTopic {
     /// Topic name.
     pub name: String,
-    /// The source's topic id.
     pub source_topic_id: Uuid,
     /// Batches by partition. A partition may be repeated; the broker appends and responds in this order.
     pub partitions: Vec<MirrorAppendPartition>,
@@ -39,7 +38,6 @@ pub struct MirrorAppendPartition {
     /// source deleted everything before it was mirrored, and the mirror is emptied and starts there. Below 0,
     /// without records: [`MirrorAppendPartition::STATE_ONLY`] and [`MirrorAppendPartition::LIFT_HALT`].
     pub from_offset: i64,
-    /// The source leader's epoch.
     pub source_leader_epoch: i32,
     /// The source's log start offset.
     pub source_log_start: i64,

@@ -57,7 +57,6 @@ pub(super) enum Method {
     StaticPlaceholders,
 }
 
-/// One attempt.
 struct VacateAttempt {
     is_cooperative: bool,
     has_franz_go: bool,

@@ -41,7 +41,6 @@ const LEADER_LOOKUPS_MAX: usize = 8;
 /// The expiry for an access token that states none, in ms since the epoch. The consumer is replaced when such
 /// a token changes.
 const NEVER_MS: i64 = 253_402_300_799_000;
-/// The timeout of one leader lookup.
 const LEADER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Most events that are read to explain a failed login.
 const QUEUED_ERRORS_MAX: usize = 100;

@@ -26,7 +26,6 @@ use crate::state::BrokerState;
 const LEADERS_WITHIN: Duration = Duration::from_secs(8);
 const LEADERS_POLL: Duration = Duration::from_millis(50);
 
-/// Answers one LinkTopics request.
 pub async fn handle(broker: &Arc<BrokerState>, request: LinkTopicsRequest) -> LinkTopicsResponse {
     let (report, mut error) = match operate(broker, &request).boxed().await {
         Ok(report) => (report, None),

@@ -37,7 +37,6 @@ const READ_COMMITTED: i8 = 1;
 /// One partition of a Fetch response.
 #[derive(Debug)]
 pub struct FetchedPartition {
-    /// The topic.
     pub topic: TopicKey,
     /// The partition.
     pub index: i32,

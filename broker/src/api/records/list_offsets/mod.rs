@@ -51,7 +51,6 @@ enum End {
     Log,
 }
 
-/// Answers one ListOffsets request.
 pub async fn handle(
     broker: &BrokerState,
     ctx: &ClientContext,

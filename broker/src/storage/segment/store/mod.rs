@@ -44,13 +44,11 @@ pub enum SegmentError {
     /// The object does not exist: it was deleted after a merge, or lost.
     #[error("object {object} is missing")]
     Gone {
-        /// The object.
         object: String,
     },
     /// The store failed.
     #[error("object {object}: {reason}")]
     Store {
-        /// The object.
         object: String,
         /// The store's error.
         reason: String,
@@ -58,7 +56,6 @@ pub enum SegmentError {
     /// The object's content is wrong.
     #[error("object {object} is corrupt: {reason}")]
     Damaged {
-        /// The object.
         object: String,
         /// What is wrong with it.
         reason: String,

@@ -106,7 +106,6 @@ impl WalFiles {
         WalFiles { system, wal_id, file_bytes, next_number, retired, spares }
     }
 
-    /// The WAL's id.
     pub fn wal_id(&self) -> Uuid {
         self.wal_id
     }

@@ -35,7 +35,6 @@ use writer::Writer;
 /// Suffix of the files of an abandoned WAL.
 const ABANDONED: &str = ".abandoned";
 
-/// The settings of a disk WAL.
 pub struct DiskWalSettings {
     /// The WAL that the store expects; `None`: none yet.
     pub expected: Option<Uuid>,

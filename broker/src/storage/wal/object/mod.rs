@@ -79,7 +79,6 @@ pub struct Registration {
 /// Reads the newest registration of this broker's id from the end of the metadata log.
 pub type ReadNewest = Arc<dyn Fn() -> BoxFuture<'static, Result<Registration, Problem>> + Send + Sync>;
 
-/// The settings of an object WAL.
 pub struct ObjectWalSettings {
     /// The broker that writes it.
     pub node_id: i32,
@@ -97,7 +96,6 @@ pub struct ObjectWalSettings {
     pub own: Registration,
     /// Reads the newest registration, to compare with `own`.
     pub newest: ReadNewest,
-    /// The bounds.
     pub bounds: ObjectWalBounds,
 }
 

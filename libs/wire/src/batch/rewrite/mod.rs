@@ -24,7 +24,6 @@ pub struct OpenBatch {
 /// One record, borrowed from its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawRecord<'a> {
-    /// Its offset.
     pub offset: i64,
     /// The producer's timestamp (ms since the epoch), whatever the batch's timestamp type.
     pub timestamp_ms: i64,

@@ -39,7 +39,6 @@ pub enum ConfigSource {
     Default,
 }
 
-/// One config's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigValue {
     /// The value; `None` when sensitive or null.

@@ -21,7 +21,6 @@ use super::fan_out::{by_topic, each, outcome, to_coordinator};
 use super::{Each, name, only, owned, text};
 use crate::client::{Capability, Client, ClientError, To, TopicPartition};
 
-/// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     /// The next record to read.

@@ -59,14 +59,12 @@ pub struct GroupDescription {
     pub members: Vec<GroupMember>,
 }
 
-/// A member of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupMember {
     /// The id that the coordinator assigned.
     pub member_id: String,
     /// The static member's instance id (KIP-345).
     pub instance_id: Option<String>,
-    /// The client's id.
     pub client_id: String,
     /// The client's address, as seen by the broker.
     pub client_host: String,

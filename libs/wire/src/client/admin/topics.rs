@@ -15,7 +15,6 @@ use crate::client::{Capability, Client, ClientError, To};
 /// A topic to create.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NewTopic {
-    /// Its name.
     pub name: String,
     /// Number of partitions; −1: the cluster's default.
     pub partitions: i32,

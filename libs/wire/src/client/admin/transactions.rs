@@ -20,9 +20,7 @@ use crate::client::{Client, ClientError, To, TopicPartition};
 /// A producer in the producer state of a partition's leader (KIP-664).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Its producer id.
     pub producer_id: i64,
-    /// Its epoch.
     pub producer_epoch: i32,
     /// The last sequence number that it wrote.
     pub last_sequence: i32,
@@ -37,9 +35,7 @@ pub struct ActiveProducer {
 /// A transaction in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionListing {
-    /// The transactional id.
     pub transactional_id: String,
-    /// Its producer id.
     pub producer_id: i64,
     /// `Empty`, `Ongoing`, `PrepareCommit`, …
     pub state: String,
@@ -48,9 +44,7 @@ pub struct TransactionListing {
 /// A producer id with its epoch, as assigned by the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdentity {
-    /// The producer id.
     pub producer_id: i64,
-    /// Its epoch.
     pub producer_epoch: i16,
 }
 

@@ -45,7 +45,6 @@ const RECORDS_PER_CHECK: u32 = 64;
 const GAP_SUSPECTED: Duration = Duration::from_millis(200);
 /// The interval between gap checks. Each check lists all partitions that are still being read.
 const GAP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The timeout of a gap check.
 const GAP_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between checks for changed credentials, which are read from their files.
 const CREDENTIALS_CHECK_INTERVAL: Duration = Duration::from_secs(1);

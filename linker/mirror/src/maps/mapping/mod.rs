@@ -161,7 +161,6 @@ impl Crossing {
 /// A batch after the map's end, on the side that is written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TailBatch {
-    /// Its offsets.
     pub offsets: Range<i64>,
     /// The base sequence number, if the link's producer wrote the batch.
     pub sequence: Option<i32>,

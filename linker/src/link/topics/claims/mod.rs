@@ -39,7 +39,6 @@ const COMMIT_AGAIN: Duration = Duration::from_millis(100);
 /// A cluster logs each denial, so a rejected request is repeated only after this time.
 pub(crate) const REJECTION_LASTS: Duration = Duration::from_secs(600);
 
-/// Claims by topic.
 pub type ClaimsByTopic = BTreeMap<String, Claim>;
 
 /// Reads the claims on `topics`, or on all topics. The client's own `offset_fetch` would omit [`NO_OFFSET`].

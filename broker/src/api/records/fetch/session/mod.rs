@@ -16,7 +16,6 @@ use crate::metadata::validate_topic_name;
 use crate::metrics::ServerMetrics;
 use crate::principal::Principal;
 
-/// No session.
 const NO_SESSION: i32 = 0;
 /// Epoch of a request that opens a session.
 const FIRST_EPOCH: i32 = 0;
@@ -72,7 +71,6 @@ pub enum FetchContext {
     },
     /// A fetch within a session.
     Incremental {
-        /// The session.
         session_id: i32,
         /// The epoch of the session's next request. If the session has another one at the end, a later
         /// request came in between.
