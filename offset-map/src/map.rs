@@ -51,9 +51,7 @@ pub enum AppendError {
     #[error(
         "run {run:?} is empty, negative or too long; fix: append at least one record at a non-negative offset"
     )]
-    Malformed {
-        run: Run,
-    },
+    Malformed { run: Run },
     /// The run begins before the map's end and is not a replay of what is mapped.
     #[error(
         "run {run:?} does not continue the map, which ends at {source_end} and {target_end}; fix: halt the \

@@ -7,11 +7,10 @@ use towpath_plans::OperationKind;
 
 use super::{completion, operations};
 use crate::failure::ExitResult;
-use crate::follow;
 use crate::output::Output;
 use crate::received::ReceivedOperation;
 use crate::service::{Talk, asked};
-use crate::sheets;
+use crate::{follow, sheets};
 
 /// Arguments of `towpath watch`.
 #[derive(Args)]

@@ -17,9 +17,8 @@ use towpath_wording::sentence;
 
 pub use self::verify::is_bundle;
 use crate::failure::ExitResult;
-use crate::help;
 use crate::output::Output;
-use crate::rendered;
+use crate::{help, rendered};
 
 /// What can be done with evidence.
 #[derive(Subcommand)]

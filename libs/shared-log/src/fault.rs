@@ -96,17 +96,7 @@ impl Faults {
         own_conflicts: 50,
         silences: 10,
         delay_max: Duration::from_millis(200),
-        round_trip: Duration::ZERO,
-        bytes_per_second: 0,
-        listing: Duration::ZERO,
-        lock_wait: Duration::ZERO,
-        change_interval: Duration::ZERO,
-        quota_bytes: None,
-        ignores_conditions: false,
-        non_atomic_create: false,
-        ignores_ranges: false,
-        hides_from_listings: false,
-        panics: false,
+        ..Faults::NONE
     };
 }
 

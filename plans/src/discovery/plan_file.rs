@@ -11,8 +11,7 @@ use super::naming::{format_size, listed, printable, scalar};
 use super::redeploy::held_because;
 use crate::gates::{UnsupportedGroup, is_internal_topic, is_thread_transactional_id};
 use crate::model::{format_count, format_rounded, is_plain};
-use crate::topics::is_per_cluster;
-use crate::topics::{Companion, CompanionKind};
+use crate::topics::{Companion, CompanionKind, is_per_cluster};
 
 const COMMENT_COLUMNS: usize = 110;
 /// The most sentences about edges in one plan.

@@ -8,14 +8,13 @@ use super::pause::PauseBasis;
 use super::redelivery::Redelivery;
 use super::sign::{PublicKey, Signature};
 use super::table::TableEvent;
-use crate::OperationKind;
 use crate::alarms::Alarm;
 use crate::diff::{DifferenceCounts, DigestKind, OffsetAccount};
 use crate::gates::Verdict;
 use crate::readiness::Measurement;
 use crate::start::OmittedTopic;
 use crate::transition::{FinalPosition, GroupState, LinkState, MoveKind, Origin, Position, Repeated};
-use crate::{PlanHash, Side};
+use crate::{OperationKind, PlanHash, Side};
 
 /// One cluster, as it names itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,8 +1,7 @@
 //! Evaluates the gates, one function for each.
 
 use super::observe::{MembersObserved, Observations, Observed, TransactionObserved};
-use super::{Acceptance, OutputObserved, Risk};
-use super::{Gate, GateName, GateReport, Verdict};
+use super::{Acceptance, Gate, GateName, GateReport, OutputObserved, Risk, Verdict};
 use crate::model::{
     FenceMode, Gates, GroupPlan, Plan, Security, format_count, format_duration, format_rounded,
 };

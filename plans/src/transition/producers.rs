@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, FinalPosition, GroupMove, transition};
-use super::{MoveKind, Position};
+use super::{Event, FinalPosition, GroupMove, MoveKind, Position, transition};
 use crate::Side;
 use crate::gates::{Replication, TopicQuietPeriod};
 

@@ -1,8 +1,7 @@
 //! Latencies: for each scenario that has them a panel, in it p50, p99 and p99.9 of each contender on one
 //! logarithmic axis, the spread over the rounds as a line.
 
-use super::super::results::Who;
-use super::super::results::{Measured, Run};
+use super::super::results::{Measured, Run, Who};
 use super::super::statistics::Spread;
 use super::colour;
 use super::scale::Log;

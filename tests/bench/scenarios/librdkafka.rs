@@ -7,8 +7,7 @@ use super::super::load::librdkafka;
 use super::super::results::Values;
 use super::super::site::Site;
 use super::super::turn::Turn;
-use super::bulk;
-use super::{PARTITIONS, RECORD_BYTES, Scenario, WRITERS};
+use super::{PARTITIONS, RECORD_BYTES, Scenario, WRITERS, bulk};
 
 /// Of the usual amount: librdkafka is slower than either broker.
 const SHARE: f64 = 0.4;

@@ -3,11 +3,10 @@
 use anyhow::Result;
 use futures::future::LocalBoxFuture;
 
-use super::super::floor;
-use super::super::memory;
 use super::super::results::{Values, Who};
 use super::super::site::Site;
 use super::super::turn::{Turn, values};
+use super::super::{floor, memory};
 use super::bulk::{self, Bulk};
 use super::{BATCH_BYTES, PARTITIONS, RECORD_BYTES, Scenario};
 

@@ -7,10 +7,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use towpath_linker::service::{self, Service};
-use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, AlarmKey, AlarmKind};
 use towpath_plans::model::GroupPlan;
-use towpath_plans::starvation;
+use towpath_plans::{Side, starvation};
 
 use crate::agenda::{AGENDA, Cleanup};
 use crate::commands::describe_alarms;

@@ -17,12 +17,9 @@ use towpath_plans::Side;
 use towpath_wire::versions::is_private;
 
 use crate::estate::{ESTATE, Target};
-use crate::faults;
-use crate::history;
-use crate::idle;
 use crate::seed::noise;
-use crate::workers;
 use crate::world::{self, HOSTS, Host, NEVER, now};
+use crate::{faults, history, idle, workers};
 
 static NETWORK: LazyLock<Mutex<Network>> = LazyLock::new(Mutex::default);
 

@@ -17,9 +17,8 @@ use towpath_linker_base::state::cache::SimulatedCache;
 use towpath_shared_log::fault::{Faults, FaultyStore};
 
 use crate::faults::{self, Point};
-use crate::history;
-use crate::idle;
 use crate::world::{self, Host, now};
+use crate::{history, idle};
 
 const HEALTHY: Faults = Faults { round_trip: Duration::from_millis(4), ..Faults::NONE };
 

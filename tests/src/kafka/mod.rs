@@ -22,11 +22,10 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cache;
 use crate::folder::Folder;
 use crate::ports::Port;
 use crate::process::{Output, Process};
-use crate::wait;
+use crate::{cache, wait};
 
 pub use pool::{Pool, empty};
 pub use release::Release;

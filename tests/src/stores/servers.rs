@@ -7,12 +7,11 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use tokio::net::TcpStream;
 
-use crate::cache;
 use crate::daemon::get;
 use crate::kafka::end_of;
 use crate::ports::Port;
 use crate::process::{Output, Process, output_of};
-use crate::wait;
+use crate::{cache, wait};
 
 /// A server on busy cores.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);

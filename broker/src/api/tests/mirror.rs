@@ -1,10 +1,11 @@
 use bytes::{Buf, BufMut};
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopicConfig;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{DeleteRecordsResponse, FetchRequest, ListOffsetsRequest, ProduceResponse};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, DeleteRecordsResponse, FetchRequest, ListOffsetsRequest, ProduceResponse,
+};
 use kafka_protocol::protocol::Decodable;
 use towpath_wire::batch::{patch_base_offset, views};
 use towpath_wire::private::{

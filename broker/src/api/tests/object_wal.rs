@@ -12,8 +12,7 @@ use crate::broker::Failed;
 use crate::config::BrokerConfig;
 use crate::metadata::Metadata;
 use crate::metadata::entry::BrokerRegistered;
-use crate::storage::StorageConfig;
-use crate::storage::{WalError, WalKind};
+use crate::storage::{StorageConfig, WalError, WalKind};
 
 fn config(wal: WalKind, data: &Path) -> BrokerConfig {
     BrokerConfig {

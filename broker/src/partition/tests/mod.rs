@@ -14,8 +14,7 @@ use uuid::Uuid;
 use super::*;
 use crate::metadata::Metadata;
 use crate::metadata::entry::TopicCreated;
-use crate::storage::ReadLimits;
-use crate::storage::{FaultyFileSystem, Registration, StorageConfig};
+use crate::storage::{FaultyFileSystem, ReadLimits, Registration, StorageConfig};
 
 /// 2025-01-01.
 pub(crate) const NOW_MS: i64 = 1_735_689_600_000;

@@ -25,10 +25,7 @@ use crate::versions;
 pub enum GuardError {
     /// The guard has no schema for it.
     #[error("API {api_key} version {api_version} is not supported; fix: negotiate with ApiVersions first")]
-    Unsupported {
-        api_key: i16,
-        api_version: i16,
-    },
+    Unsupported { api_key: i16, api_version: i16 },
     /// The bytes do not have the shape of the message.
     #[error(
         "API {api_key} version {api_version} is malformed at byte {position} ({field}): {reason}; fix: encode it as the Kafka protocol defines"

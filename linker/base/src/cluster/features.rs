@@ -53,7 +53,7 @@ impl TargetFeatures {
         limits_partitions: true,
     };
 
-    const KAFKA: TargetFeatures = TargetFeatures {
+    pub const KAFKA: TargetFeatures = TargetFeatures {
         kind: TargetKind::Kafka,
         keeps_offsets: false,
         has_mirror_topics: false,

@@ -145,7 +145,6 @@ mod tests {
     use std::time::Duration;
 
     use kafka_protocol::messages::ApiKey;
-    use towpath_api::outcome::TargetKind;
     use towpath_plans::alarms::AlarmKind;
     use towpath_plans::changes::REQUESTS;
     use towpath_wire::client::admin::ConfigSource::{Broker, Resource};
@@ -155,18 +154,6 @@ mod tests {
     use crate::link::configs::alarms::ConfigAlarms;
 
     const RETENTION: &str = "retention.ms";
-    const KAFKA: TargetFeatures = TargetFeatures {
-        kind: TargetKind::Kafka,
-        keeps_offsets: false,
-        has_mirror_topics: false,
-        copies_cluster_configs: false,
-        relies_on_replicas: true,
-        routes_groups: false,
-        forwards_producers: false,
-        has_transactions: true,
-        has_linked_transactions: true,
-        limits_partitions: false,
-    };
 
     /// The comparisons of one topic after the producer cutover.
     struct Comparisons {
@@ -197,7 +184,7 @@ mod tests {
                 topic: "views",
                 source: &source,
                 target: &target,
-                features: KAFKA,
+                features: TargetFeatures::KAFKA,
                 phase: Phase::BothWays,
                 moved: Some(&self.moved),
                 intent: &RetentionIntent::default(),
@@ -297,7 +284,7 @@ mod tests {
                 topic: "views",
                 source: &source,
                 target: &target,
-                features: KAFKA,
+                features: TargetFeatures::KAFKA,
                 phase: Phase::BothWays,
                 moved: Some(&moved),
                 intent: &RetentionIntent::default(),

@@ -43,9 +43,7 @@ const READ_RETRIES: RetryPolicy = RetryPolicy::within(Duration::from_secs(10));
 pub enum SegmentError {
     /// The object does not exist: it was deleted after a merge, or lost.
     #[error("object {object} is missing")]
-    Gone {
-        object: String,
-    },
+    Gone { object: String },
     /// The store failed.
     #[error("object {object}: {reason}")]
     Store {
