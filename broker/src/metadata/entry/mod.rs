@@ -120,7 +120,8 @@ macro_rules! entries {
     };
 }
 
-// The log stores these numbers, so a number is never changed or reused.
+// The log stores these numbers, so a number is never changed or reused. The round-trip test in `codec` needs a
+// sample of each row.
 entries! {
     1 => cluster_created::ClusterCreated, to_json, from_json;
     2 => topic_created::TopicCreated, to_json, from_json;
