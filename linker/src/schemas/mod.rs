@@ -245,20 +245,19 @@ impl FamilySchemas {
 
     async fn copy_periodically(&self) {
         let env = &self.registries.env;
+        let poll_interval = POLL_INTERVAL.min(self.pass_interval());
         let mut next_full_sync_at = env.elapsed();
         while self.is_copy_enabled() {
             let is_full_sync = env.elapsed() >= next_full_sync_at;
             if is_full_sync {
-                next_full_sync_at = env.elapsed() + self.pass_interval();
+                // Between two ticks, so that a late wake-up does not postpone the next full sync.
+                next_full_sync_at = env.elapsed() + self.pass_interval() - poll_interval / 2;
             }
             let subjects = u32::try_from(self.copy(is_full_sync).await).unwrap_or(u32::MAX);
             self.check_late_imports().await;
             // The registries get a pause even if the copy has taken longer than the interval.
             let pause = env.sleep(POLL_INTERVAL_PER_SUBJECT * subjects);
-            tokio::join!(
-                pause,
-                self.mirror.schedule.next(PollKind::Steady, POLL_INTERVAL.min(self.pass_interval()))
-            );
+            tokio::join!(pause, self.mirror.schedule.next(PollKind::Steady, poll_interval));
         }
     }
 

@@ -148,7 +148,8 @@ impl OtherTopics {
     }
 
     async fn check_requests(&self, link: &Link, interval: Duration) -> Result<Raised, LinkerError> {
-        let listing = self.survey.listing(link, interval * CHECKS_PER_LISTING).await?;
+        // The listing of the previous tick is too old.
+        let listing = self.survey.listing(link, interval * CHECKS_PER_LISTING / 2).await?;
         let (plan, mut raised) = (&link.plan, Raised::default());
         // These come first, because only the first alarm about a topic is listed.
         let starving = match Box::pin(subscription_alarms(link, &listing)).await {
