@@ -513,8 +513,11 @@ impl Observer<'_> {
                 && let Some((owning_link, placed)) = self.topics.owning_link_of(&id)
                 && !group.unread.contains(&topic)
             {
-                let next = at.offset.max(log.log_start).max(placed.replicator.start);
-                let deleted = next..owning_link.link.translator.source_start(&id, *start);
+                let deleted_to = owning_link.link.translator.source_start(&id, *start);
+                // Both clusters may have deleted records since `logs` was read. The offset map then begins later,
+                // and so does `deleted_to`, but never after the log start offset that the mirror now knows.
+                let log_start = log.log_start.max(placed.replicator.positions().source_log_start);
+                let deleted = at.offset.max(log_start).max(placed.replicator.start)..deleted_to;
                 if !deleted.is_empty() {
                     seen.deleted_on_target.insert(id.to_string(), deleted);
                 }
