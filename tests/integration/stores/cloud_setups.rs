@@ -39,7 +39,7 @@ fn issue(request: &str) -> (u16, String) {
         "/v1/token" => {
             (200, r#"{"access_token":"federated","token_type":"Bearer","expires_in":3600}"#.into())
         }
-        _ if request.contains("Credential=REVOKED/") => {
+        _ if request.contains("Credential=REVOKED") => {
             (403, "<Error><Code>InvalidClientTokenId</Code></Error>".into())
         }
         _ if request.contains("GetCallerIdentity") => {
