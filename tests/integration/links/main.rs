@@ -17,6 +17,7 @@ mod kafkajs;
 mod large_estate;
 mod late_topics;
 mod longer_retention;
+mod lost_cluster;
 mod lost_store;
 mod name_switch;
 mod names;
