@@ -98,8 +98,9 @@ impl Translator {
         }
     }
 
-    /// As [`Translator::resumes_at`], for the offset sync of a group that is still consuming. Records that
-    /// the copy lacks would be redelivered there.
+    /// As [`Translator::resumes_at`], for the offset sync of a group that is still consuming. The result never
+    /// exceeds the end of the copy, even without a known lag: the group may have passed a stalled mirror, and after
+    /// the loss of the origin, it would skip the new records that take those offsets.
     ///
     /// # Errors
     /// [`Untranslatable`]: the partition is not mirrored.
@@ -110,10 +111,17 @@ impl Translator {
         offset: i64,
     ) -> Result<i64, Untranslatable> {
         let is_mapped = self.mapped(id, |_, _| ()).is_some();
-        let is_behind = |positions: &Positions| {
-            side == Side::Target && positions.direction.origin() == side && positions.lag_messages() > 0
+        let is_capped = |positions: &Positions| {
+            if positions.direction.origin() != side {
+                false
+            } else if positions.lag_messages() > 0 {
+                // A group that is ahead of a lagging mirror has no counterpart yet, which blocks its cutover.
+                side == Side::Target
+            } else {
+                positions.origin_answered_ms > 0
+            }
         };
-        let positions = self.held(id).ok().filter(|positions| is_mapped || is_behind(positions));
+        let positions = self.held(id).ok().filter(|positions| is_mapped || is_capped(positions));
         let offset = positions.map_or(offset, |positions| offset.min(positions.mirrored_to(side)));
         self.resumes_at(side, id, offset)
     }
