@@ -158,7 +158,7 @@ const LAYERS: [(&str, &str); 5] = [
     ),
     (
         "linker/src/",
-        "load rest sampling schemas link throttling producers moves starvation connectors discovery tasks family status \
+        "connections load rest sampling schemas link throttling producers moves starvation connectors discovery tasks family status \
          tables handles runner claims surveys evidence readiness source_watch plan_check supervisor migration service commands \
          http doctor worker",
     ),

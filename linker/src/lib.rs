@@ -7,6 +7,7 @@
 
 mod claims;
 pub mod commands;
+mod connections;
 pub mod connectors;
 pub mod discovery;
 pub mod doctor;

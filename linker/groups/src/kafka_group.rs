@@ -14,7 +14,7 @@ use crate::fence::{Fence, Membership};
 use crate::holder::{Holder, Parking};
 use crate::members::{self, Members};
 use crate::positions::Committed;
-use crate::seats::{Seats, consumed_partitions, is_seat_member};
+use crate::seats::{Seats, Withheld, consumed_partitions, is_seat_member};
 use crate::watch;
 
 /// One group of the source, or of a Kafka cluster as the target. Errors name the source: see
@@ -62,6 +62,12 @@ impl KafkaGroup {
     /// As [`KafkaGroup::describe_group`].
     pub async fn partitions(&self, description: &Members) -> Result<BTreeSet<TopicPartition>, LinkerError> {
         consumed_partitions(&self.client, &self.group, description).await
+    }
+
+    /// From the next generation on, assigns only the partitions that `record` leaves on the source.
+    pub fn set_source_share(&self, record: &GroupMove) {
+        self.holder.assign_from(record.left_at_source());
+        self.seats.withhold(record.left_at_source().map_or(Withheld::All, Withheld::Below));
     }
 
     fn own_instance_ids(&self) -> [&str; 4] {

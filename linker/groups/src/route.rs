@@ -312,6 +312,15 @@ impl TargetGroup {
         }
     }
 
+    /// As [`TargetGroup::renew_session`], for a group whose task does not run yet.
+    ///
+    /// # Errors
+    /// The target is unavailable.
+    pub async fn renew_earlier_hold(&self, record: &GroupMove) -> Result<(), LinkerError> {
+        let Some(held) = &self.held else { return Ok(()) };
+        Box::pin(held.renew_earlier_hold(record)).await.map_err(LinkerError::at_target)
+    }
+
     async fn execute(&self, op: GroupOp) -> Result<LinkGroupState, LinkerError> {
         if let Some(held) = &self.held {
             return held.execute(op).await.map_err(LinkerError::at_target);

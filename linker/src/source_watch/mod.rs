@@ -5,7 +5,6 @@
 //! group that was completed by itself.
 
 mod absences;
-mod clusters;
 mod commands;
 mod copies;
 mod end;
@@ -29,8 +28,8 @@ use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::source_watch::{WatchedTopics, is_quiet, quiet_until_ms};
 use towpath_plans::transition::{GroupMove, GroupState};
 
-use self::clusters::Clusters;
 use self::status::Observed;
+use crate::connections::Clusters;
 use crate::handles::Handles;
 use crate::readiness::measuring::Measuring;
 use crate::tasks::Tasks;

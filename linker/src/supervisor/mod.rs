@@ -10,6 +10,7 @@ mod imports;
 pub(crate) mod outages;
 pub(crate) mod overload;
 pub(crate) mod pins;
+mod renewals;
 mod reopened;
 mod sheets;
 mod short_outages;
@@ -18,7 +19,7 @@ mod topics;
 pub(crate) mod watch;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use object_store::ObjectStore;
 use parking_lot::Mutex;
@@ -42,6 +43,7 @@ pub(crate) use self::alarms::AlarmHistory;
 use self::overload::Overload;
 use self::sheets::SheetWriter;
 use crate::claims::Claims;
+use crate::connections::Clusters;
 use crate::evidence::Evidence;
 use crate::family::Families;
 use crate::family::capacity::Capacity;
@@ -77,6 +79,7 @@ pub(crate) struct Supervisor {
     readers: Readers,
     budgets: Arc<Budgets>,
     shared_clusters: SharedClusters,
+    renewal_clusters: Mutex<Weak<Clusters>>,
     pub(crate) workers: Workers,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
 }
@@ -114,6 +117,7 @@ impl Supervisor {
             overload: Arc::default(),
             budgets,
             shared_clusters: SharedClusters::default(),
+            renewal_clusters: Mutex::default(),
             workers: Workers::default(),
             metrics: Mutex::default(),
         })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
+use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 use towpath_env::retry::RetryPolicy;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
@@ -71,15 +72,17 @@ impl Supervisor {
     pub(crate) fn keep_starting(self: &Arc<Self>, family: &str, stop: CancellationToken) {
         let (supervisor, family) = (self.clone(), family.to_owned());
         self.tasks.spawn(async move {
+            let turns = RwLock::new(());
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = supervisor.start_until_it_runs(&family, &stop) => {}
+                () = supervisor.start_until_it_runs(&family, &stop, &turns) => {}
+                () = Box::pin(supervisor.keep_renewing_holds(&family, &turns)) => {}
             }
         });
     }
 
-    async fn start_until_it_runs(self: &Arc<Self>, name: &str, stop: &CancellationToken) {
+    async fn start_until_it_runs(self: &Arc<Self>, name: &str, stop: &CancellationToken, turns: &RwLock<()>) {
         let mut delays = RetryPolicy::FOREVER.delays(&self.env);
         let creator = Arc::<TopicCreator>::default();
         loop {
@@ -96,7 +99,13 @@ impl Supervisor {
                     tracing::info!(family = name, "the migration has ended");
                     return;
                 }
-                Ok(false) => self.start(&record, creator.clone()).await,
+                Ok(false) => match self.connect(&record.linked).await {
+                    Ok(clusters) => {
+                        let _turn = turns.write().await;
+                        self.start_on(clusters, &record, creator.clone()).await
+                    }
+                    Err(error) => Err(error),
+                },
                 Err(error) => Err(error),
             };
             match started {
@@ -126,8 +135,31 @@ impl Supervisor {
         record: &FamilyRecord,
         creator: Arc<TopicCreator>,
     ) -> Result<Arc<Running>, LinkerError> {
+        self.start_on(self.connect(&record.linked).await?, record, creator).await
+    }
+
+    async fn connect(&self, linked: &Linked) -> Result<Both<Cluster>, LinkerError> {
+        let plan = &linked.plan;
+        for name in [&plan.source, &plan.target] {
+            // Pinning visits every family, and the watch of each cluster keeps an existing pin current.
+            if self.config.clusters.get(name).is_some_and(|cluster| !cluster.pin.is_set()) {
+                super::pins::pin_cluster(&self.config, &self.journal, name);
+            }
+        }
+        let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
+        let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
+        check_identity(linked, &source, &target)?;
+        Ok(Both { source, target })
+    }
+
+    async fn start_on(
+        self: &Arc<Self>,
+        clusters: Both<Cluster>,
+        record: &FamilyRecord,
+        creator: Arc<TopicCreator>,
+    ) -> Result<Arc<Running>, LinkerError> {
         let Assembled { link, at_target, access, resources, mirror_guard } =
-            self.assemble(record, creator).await?;
+            self.assemble(clusters, record, creator).await?;
         let link = Arc::new(link);
         adopt::record_activation(&link, record).await?;
         let connectors = Arc::new(Connectors::new(link.clone(), &self.config));
@@ -232,20 +264,12 @@ impl Supervisor {
 
     async fn assemble(
         &self,
+        Both { source, target }: Both<Cluster>,
         record: &FamilyRecord,
         creator: Arc<TopicCreator>,
     ) -> Result<Assembled, LinkerError> {
         let linked = &record.linked;
         let plan = Arc::new(linked.plan.clone());
-        for name in [&plan.source, &plan.target] {
-            // Pinning visits every family, and the watch of each cluster keeps an existing pin current.
-            if self.config.clusters.get(name).is_some_and(|cluster| !cluster.pin.is_set()) {
-                super::pins::pin_cluster(&self.config, &self.journal, name);
-            }
-        }
-        let source = Cluster::connect(&self.config, &plan.source, Side::Source, &self.env).await?;
-        let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
-        check_identity(linked, &source, &target)?;
         for cluster in [&source, &target] {
             self.observers.of(cluster).add(&cluster.client);
         }

@@ -27,7 +27,7 @@ use self::expiry::HoldHistory;
 use crate::fence::{JOIN_RETRY_BACKOFF, JoinOutcome, Membership};
 use crate::holder::{Holder, Parking, Removed, ResumeTimes, opaque_assignor};
 use crate::kafka_group::KafkaGroup;
-use crate::members;
+use crate::members::{self, Members};
 use crate::pause_limit::PauseLimit;
 use crate::positions::{Committed, committed};
 use crate::seats::Seats;
@@ -59,6 +59,14 @@ pub(crate) struct HeldRoute {
     expiry_found: Notify,
     /// The number of members in the last stop, and until when they count as held without having rejoined.
     rejoining: Mutex<(usize, Duration)>,
+}
+
+/// What a group's journal record implies for the target.
+struct RecordedRoute {
+    route: Route,
+    share: Option<i32>,
+    /// Whether Towpath's member must withhold any partition.
+    is_held: bool,
 }
 
 impl HeldRoute {
@@ -97,8 +105,38 @@ impl HeldRoute {
 
     /// Restores the route, the share and the hold from the group's journal record.
     pub(crate) async fn declare(&self, record: &GroupMove) -> Result<(), LinkerError> {
-        use GroupState as S;
         let mut hold = self.hold.lock().await;
+        let RecordedRoute { route, share, is_held } = self.recorded_route(record).await?;
+        self.set_share(share);
+        if is_held {
+            self.ensure_hold(&mut hold).await?;
+        }
+        *self.route.lock() = Some(route);
+        Ok(())
+    }
+
+    /// Sends a heartbeat for the member that an earlier process has left in the group, if `record` needs that
+    /// member. It neither creates nor removes a hold.
+    pub(crate) async fn renew_earlier_hold(&self, record: &GroupMove) -> Result<(), LinkerError> {
+        let mut hold = self.hold.lock().await;
+        let RecordedRoute { share, is_held, .. } = self.recorded_route(record).await?;
+        if !is_held {
+            return Ok(());
+        }
+        self.set_share(share);
+        if hold.is_none() {
+            *hold = self.earlier_hold(&self.group.describe_group().await?);
+        }
+        if let Some(known) = &*hold
+            && self.group.heartbeat(known).await? != Membership::Present
+        {
+            *hold = None;
+        }
+        Ok(())
+    }
+
+    async fn recorded_route(&self, record: &GroupMove) -> Result<RecordedRoute, LinkerError> {
+        use GroupState as S;
         let is_rollback = record.verb == Some(MoveKind::Rollback);
         let mut share = record.share;
         let (route, is_held) = match record.state {
@@ -122,12 +160,7 @@ impl HeldRoute {
             _ => (Route::Source, true),
         };
         let share = if route == Route::Target { share } else { None };
-        self.set_share(share);
-        if is_held || share.is_some() {
-            self.ensure_hold(&mut hold).await?;
-        }
-        *self.route.lock() = Some(route);
-        Ok(())
+        Ok(RecordedRoute { route, share, is_held: is_held || share.is_some() })
     }
 
     /// Whether a switch took effect before a crash. Repeating it would rewind the committed offsets.
@@ -343,15 +376,7 @@ impl HeldRoute {
         let description = self.group.describe_group().await?;
         if self.has_withheld_assignment(&description) {
             self.record_expiry(&description, &committed(&self.client, &self.name).await?);
-        } else if let Some(mut earlier_hold) =
-            description.fence.as_ref().map(|ours| self.group.hold_from_member(ours)).filter(|earlier_hold| {
-                earlier_hold.kind() == HoldKind::Seats
-                    || earlier_hold.instance_id == self.group.holder.instance_ids()[0]
-            })
-        {
-            if !description.protocol.is_empty() && !earlier_hold.assignors.contains(&description.protocol) {
-                earlier_hold.assignors.insert(0, description.protocol.clone());
-            }
+        } else if let Some(earlier_hold) = self.earlier_hold(&description) {
             // If that member is still the leader, no consumer has to be removed.
             if self
                 .group
@@ -373,6 +398,18 @@ impl HeldRoute {
             self.record_expiry(&description, &after);
         }
         Ok(stopped)
+    }
+
+    /// The membership of the holder or the seats that an earlier process has left in the group.
+    fn earlier_hold(&self, description: &Members) -> Option<FenceHold> {
+        let mut hold = self.group.hold_from_member(description.fence.as_ref()?);
+        if hold.kind() != HoldKind::Seats && hold.instance_id != self.group.holder.instance_ids()[0] {
+            return None;
+        }
+        if !description.protocol.is_empty() && !hold.assignors.contains(&description.protocol) {
+            hold.assignors.insert(0, description.protocol.clone());
+        }
+        Some(hold)
     }
 
     /// Sends a heartbeat for the known membership. It neither creates nor removes a hold.

@@ -32,7 +32,7 @@ use towpath_linker_groups::positions::{
     Committed, await_stable, await_stable_in, committed, to_committed, to_positions,
 };
 use towpath_linker_groups::route::TargetGroup;
-use towpath_linker_groups::seats::{Seats, Withheld};
+use towpath_linker_groups::seats::Seats;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::evidence::{Actor, Body, MemberTrace, PseudonymKind};
 use towpath_plans::gates::Resource;
@@ -383,10 +383,9 @@ impl SourceSide {
         }
     }
 
-    /// From the next generation on, assigns only the partitions that `record` leaves on the source.
+    /// See [`KafkaGroup::set_source_share`].
     pub fn set_share(&self, record: &GroupMove) {
-        self.at_source.holder.assign_from(record.left_at_source());
-        self.at_source.seats.withhold(record.left_at_source().map_or(Withheld::All, Withheld::Below));
+        self.at_source.set_source_share(record);
     }
 
     /// See [`Holder::set_standby_tasks`].

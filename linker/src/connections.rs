@@ -1,5 +1,5 @@
-//! The connections that all watches share. A cluster is found by its ID, because the configuration of a later migration
-//! may give its name to another cluster.
+//! Shared connections for families that do not run. A cluster is found by its ID, because the configuration of a later
+//! migration may give its name to another cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_wire::client::{Client, ClientConfig, ClusterObserver, ClusterPin};
 
-/// Within this time, one failed attempt to connect serves all watches.
+/// Within this time, one failed attempt to connect serves all families.
 const CONNECT_BACKOFF: Duration = Duration::from_secs(5);
 
-pub(super) struct Clusters {
+pub(crate) struct Clusters {
     config: Arc<ServiceConfig>,
     env: Env,
     by_id: Mutex<BTreeMap<String, Arc<Slot>>>,
@@ -25,7 +25,7 @@ pub(super) struct Clusters {
 #[derive(Default)]
 struct Slot {
     connection: tokio::sync::Mutex<Connection>,
-    /// Merges the polls of all watches.
+    /// Merges the polls of all families.
     observer: ClusterObserver,
     survey: Arc<GroupSurvey>,
     /// When the last survey began, on the monotonic clock. Locked while one is in progress.
