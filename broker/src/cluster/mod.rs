@@ -37,7 +37,7 @@ use towpath_env::Env;
 
 pub use lifecycle::{drain, serve};
 pub use membership::Membership;
-pub use requests::{Envelope, PeerError, PeerRequest, encode_failure, encode_response};
+pub use requests::{Envelope, FailoverStep, PeerError, PeerRequest, encode_failure, encode_response};
 pub use transfer::{prepare, transfer};
 #[cfg(test)]
 pub use transport::Lane;

@@ -43,6 +43,10 @@ pub enum PeerRequest {
     LinkReport(LinkTopicsRequest),
     /// Whether these topics, whose producers are paused, have settled.
     LinkSettle(Vec<String>),
+    LinkFailOver {
+        topics: Vec<String>,
+        step: FailoverStep,
+    },
     TopicUse(towpath_wire::private::TopicUseRequest),
     FamilyClaims(Vec<towpath_wire::private::FamilyClaim>),
     /// Which partitions of the topic with this ID have no records.
@@ -69,6 +73,13 @@ pub enum PeerRequest {
     },
 }
 
+/// See `api::private::link_topics::failover`. Each step is safe to repeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailoverStep {
+    EndMirroring,
+    AbortTransactions,
+}
+
 impl PeerRequest {
     /// The connection for the request, and its timeout.
     fn lane(&self) -> (Lane, Duration) {
@@ -78,6 +89,7 @@ impl PeerRequest {
             PeerRequest::LinkWriters(_) | PeerRequest::LinkReport(_) | PeerRequest::LinkSettle(_) => {
                 (Lane::Exclusive, 3)
             }
+            PeerRequest::LinkFailOver { .. } => (Lane::Exclusive, 3),
             PeerRequest::TopicUse(_) | PeerRequest::EmptyPartitions(_) => (Lane::Exclusive, 3),
             PeerRequest::ForwardedGroup(_) | PeerRequest::FamilyClaims(_) => (Lane::Exclusive, 3),
             PeerRequest::Commit(_) => (Lane::Exclusive, 1),

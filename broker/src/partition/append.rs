@@ -50,7 +50,12 @@ impl Partition {
 
     /// The second step: rejects the batches while the WAL or the uploads have a backlog.
     pub fn admit(&self, batches: Validated) -> Result<Validated, AppendError> {
-        self.shared.admit(batches.records.len()).map_err(|reason| self.refused(reason))?;
+        if let Err(reason) = self.shared.admit(batches.records.len()) {
+            if batches.origin == Origin::Client {
+                self.state.lock().expect_retry_after_failover(&batches.records);
+            }
+            return Err(self.refused(reason));
+        }
         Ok(batches)
     }
 
@@ -80,7 +85,11 @@ impl Partition {
         {
             return Err(Refusal::Mirrored { link: mirror.link.clone() });
         }
-        if state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until) && Safeguard::FirstBatch.is_on()
+        let follows_tail = match first_batch(&records)? {
+            Some(batch) if origin == Origin::Client => state.follows_tail(&batch)?,
+            Some(_) | None => false,
+        };
+        if !follows_tail && state.first_batches_until.is_some_and(|until| self.shared.env.elapsed() < until) && Safeguard::FirstBatch.is_on()
             && let Some(batch) = first_batch(&records)?
             && batch.producer_id() >= 0
             && batch.base_sequence() > 0
@@ -91,7 +100,8 @@ impl Partition {
         {
             return Err(Refusal::EarlierBatchMissing { producer_id: batch.producer_id() });
         }
-        if let Some(batch) = first_batch(&records)?
+        if !follows_tail
+            && let Some(batch) = first_batch(&records)?
             && let Some(original) = check_producer(&mut state, &batch, origin)?
             && Safeguard::Deduplication.is_on()
         {

@@ -1,4 +1,5 @@
-//! The sequence numbers with which transactional producers must begin in a partition.
+//! The sequence numbers with which transactional producers, and all producers after a failover, must begin in a
+//! partition.
 //!
 //! A partition accepts any sequence number from a producer that it does not know. If the producer's first
 //! batch gets a retriable error and its second batch is accepted, the first one can never be appended. So the
@@ -21,6 +22,14 @@ pub(super) struct FirstSequences(HashMap<i64, (i16, i32)>);
 impl FirstSequences {
     pub fn of(&self, producer: ProducerEpoch) -> Option<i32> {
         self.0.get(&producer.id).filter(|(epoch, _)| *epoch == producer.epoch).map(|(_, sequence)| *sequence)
+    }
+
+    pub fn note(&mut self, producer: ProducerEpoch, base_sequence: i32) {
+        let lowest = self.of(producer).map_or(base_sequence, |lowest| lowest.min(base_sequence));
+        if self.0.len() >= PRODUCERS_MAX && !self.0.contains_key(&producer.id) {
+            self.0.clear();
+        }
+        self.0.insert(producer.id, (producer.epoch, lowest));
     }
 
     pub fn remove(&mut self, producer_id: i64) {
@@ -60,14 +69,8 @@ impl Partition {
     pub fn expect_retry(&self, producer: ProducerEpoch, base_sequence: i32) {
         let mut state = self.state.lock();
         state.retries_until = self.shared.env.elapsed() + FIRST_BATCH_WITHIN;
-        if state.log.producers.0.contains_key(&producer.id) {
-            return;
+        if !state.log.producers.0.contains_key(&producer.id) {
+            state.first_sequences.note(producer, base_sequence);
         }
-        let waiting = &mut state.first_sequences;
-        let lowest = waiting.of(producer).map_or(base_sequence, |lowest| lowest.min(base_sequence));
-        if waiting.0.len() >= PRODUCERS_MAX {
-            waiting.0.clear();
-        }
-        waiting.0.insert(producer.id, (producer.epoch, lowest));
     }
 }

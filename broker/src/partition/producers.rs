@@ -46,8 +46,8 @@ impl Producer {
     }
 }
 
-/// All producers of a partition, by id. The entries with negative IDs belong to `mirror::sequence_base`.
-/// They are ordered, so that two snapshots differ only where a producer has changed.
+/// All producers of a partition, by id. The entries with negative IDs belong to `mirror::sequence_base`
+/// and `mirror::failover`. They are ordered, so that two snapshots differ only where a producer has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers(pub BTreeMap<i64, Producer>);
 

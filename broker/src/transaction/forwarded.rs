@@ -55,6 +55,15 @@ pub struct Counterpart {
     /// one's.
     #[serde(default)]
     decision: Option<Outcome>,
+    /// Whether a failover has aborted the transaction.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_interrupted: bool,
+}
+
+impl Counterpart {
+    pub(super) fn was_interrupted_at(&self, producer: ProducerEpoch) -> bool {
+        self.is_interrupted && self.own == producer
+    }
 }
 
 /// What this coordinator has seen of a counterpart during its tenure. Its lock orders all requests to the
@@ -138,6 +147,27 @@ impl Transactions {
             _ => self.own_counterpart(request).await,
         };
         found.map_err(error_of)
+    }
+
+    /// Begins to abort the forwarded transactions that have one of these topics, without the source. The source aborts
+    /// its side at the transaction's timeout, unless it has already received a commit.
+    pub fn abort_forwarded(&self, topics: &[String]) {
+        for shard in self.inner.shards().into_iter().filter(|shard| shard.is_loaded()) {
+            for entry in shard.all() {
+                let is_affected = entry.lock().state.as_ref().is_some_and(|state| {
+                    state.forwarded().is_some() && state.partitions.keys().any(|topic| topics.contains(topic))
+                });
+                if !is_affected {
+                    continue;
+                }
+                let (inner, shard) = (Arc::clone(&self.inner), Arc::clone(&shard));
+                self.inner.spawn("the abort of a forwarded transaction", async move {
+                    if let Err(error) = inner.abort_without_source(&shard, &entry).await {
+                        tracing::debug!(%error, "cannot abort a forwarded transaction yet");
+                    }
+                });
+            }
+        }
     }
 
     /// The coordinator's side of [`Transactions::counterpart`].
@@ -236,6 +266,7 @@ impl Inner {
             bumps_epoch: request.enlisting == Enlisting::Implicit,
             is_open: true,
             decision: None,
+            is_interrupted: false,
         };
         if next.transactional_id.len() > ID_BYTES_MAX {
             return Err(ResponseError::InvalidRequest);
@@ -398,6 +429,27 @@ impl Inner {
                 tracing::debug!(%error, "cannot end a forwarded transaction; retrying at the next check");
             }
         });
+    }
+
+    /// Does not wait for the lock of the source, which a request to a frozen source can hold.
+    async fn abort_without_source(
+        &self,
+        shard: &Arc<Shard>,
+        entry: &Mutex<Entry>,
+    ) -> Result<(), ResponseError> {
+        let context = self.context(self.spare_id(entry).await?);
+        self.change(shard, entry, |entry| {
+            let state = entry.initialized()?;
+            let Some(open) = state.forwarded() else { return Ok(()) };
+            let mut states = state.end_epoch(open.own, Outcome::Abort, context)?;
+            for counterpart in states.iter_mut().filter_map(|state| state.counterpart.as_mut()) {
+                counterpart.is_interrupted = true;
+            }
+            tracing::info!(transactional_id = &*entry.id, "a failover aborts a forwarded transaction");
+            self.apply(shard, entry, states)?;
+            self.count_ended("aborted");
+            Ok(())
+        })
     }
 
     async fn end_timed_out(&self, shard: &Arc<Shard>, entry: &Mutex<Entry>) -> Result<(), ResponseError> {

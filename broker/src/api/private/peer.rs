@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, ready};
 use tokio::sync::oneshot;
 
 use super::fronts;
-use super::link_topics::{owners, returning};
+use super::link_topics::{failover, owners, returning};
 use crate::api::admin::create_topics::adopt::empty_partitions;
 use crate::api::dispatch::{Call, refuse};
 use crate::api::records::produce::relayed;
@@ -86,6 +86,9 @@ async fn handle(
         PeerRequest::LinkWriters(request) => encode_response(&returning::writers(broker, &request)),
         PeerRequest::LinkReport(request) => encode_response(&owners::report(broker, &request)),
         PeerRequest::LinkSettle(topics) => encode_response(&owners::settle(broker, &topics)),
+        PeerRequest::LinkFailOver { topics, step } => {
+            encode_response(&failover::take_step(broker, &topics, step))
+        }
         PeerRequest::TopicUse(request) => encode_response(&broker.topic_uses.report(&request)),
         PeerRequest::FamilyClaims(claims) => {
             broker.forwarding.claimed_by(&claims);

@@ -87,6 +87,8 @@ fn for_version(error: ResponseError, version: i16) -> ResponseError {
     use ResponseError as E;
     match error {
         E::ProducerFenced => E::InvalidProducerEpoch,
+        // After a failover. Every version of the clients aborts the transaction after this error.
+        E::UnknownProducerId => E::IllegalGeneration,
         E::TransactionAbortable if version < TRANSACTION_ABORTABLE_SINCE => E::InvalidTxnState,
         E::CoordinatorLoadInProgress if version < LOAD_IN_PROGRESS_SINCE => E::CoordinatorNotAvailable,
         error => error,

@@ -57,6 +57,10 @@ impl Partition {
 
         let mut state = self.state.lock();
         state.usable()?;
+        // The request may have been delayed since before the failover.
+        if view.mirror().is_some_and(|mirror| state.current_boundary(mirror.returns).is_some()) {
+            return Err(Refusal::Store("the topic is failing over to this cluster".to_owned()));
+        }
         state.log.advance_end(log_end);
         for batch in fresh {
             let batch = after_epoch(state.log.producers.with_own_sequence(batch), state.log.epochs.latest());

@@ -12,6 +12,7 @@
 mod acknowledgements;
 mod append;
 mod awaited;
+mod failover;
 mod forwarded;
 mod producer_ids;
 mod progress;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use towpath_wire::batch::{Batch, views};
 use towpath_wire::private::Forwarded;
 
@@ -40,6 +40,8 @@ pub(crate) struct Linked {
     /// The end of the WAL after the latest sequence base, which must be durable before a shifted batch is
     /// acknowledged.
     pub(super) rebased_below: Mutex<u64>,
+    /// See [`Partition::mirroring_ended`].
+    pub(super) mirroring_ended: Notify,
 }
 
 impl Linked {

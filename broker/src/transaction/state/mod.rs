@@ -181,8 +181,17 @@ impl Transaction {
         })
     }
 
+    /// Whether a failover has aborted the producer's transaction, and no other instance has been initialized since.
+    fn is_interrupted(&self, producer: ProducerEpoch) -> bool {
+        self.previous == Some(producer)
+            && self.counterpart.as_ref().is_some_and(|it| it.was_interrupted_at(producer))
+    }
+
     pub(super) fn check_producer(&self, producer: ProducerEpoch) -> Result<(), ResponseError> {
-        if producer.id != self.producer.id {
+        // PRODUCER_FENCED is fatal. After this error, clients abort and request their next epoch (KIP-360).
+        if self.is_interrupted(producer) {
+            Err(ResponseError::UnknownProducerId)
+        } else if producer.id != self.producer.id {
             Err(ResponseError::InvalidProducerIdMapping)
         } else if producer.epoch != self.producer.epoch {
             Err(ResponseError::ProducerFenced)
@@ -214,6 +223,9 @@ impl Transaction {
 
     /// EndTxn up to version 4, where all transactions of a producer have the same epoch.
     pub(super) fn end(&self, producer: ProducerEpoch, outcome: Outcome, now_ms: i64) -> Decision {
+        if outcome == Outcome::Abort && self.is_interrupted(producer) {
+            return Ok(Vec::new());
+        }
         self.check_producer(producer)?;
         match self.status {
             Status::Ongoing => {
@@ -229,6 +241,9 @@ impl Transaction {
 
     /// EndTxn from version 5 on, where each transaction has an epoch of its own (KIP-890).
     pub(super) fn end_epoch(&self, producer: ProducerEpoch, outcome: Outcome, context: Context) -> Decision {
+        if outcome == Outcome::Commit && self.is_interrupted(producer) {
+            return Err(ResponseError::TransactionAbortable);
+        }
         if let Status::Complete(decided) = self.status
             && self.previous == Some(producer)
         {

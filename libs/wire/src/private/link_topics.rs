@@ -83,6 +83,14 @@ pub enum TopicsOp {
         /// Every partition of the topics.
         ends: Vec<PartitionEnd>,
     },
+    /// As `Hold` and `Move` to the target, without waiting for the source. The partitions accept no further mirrored
+    /// batch, and their open transactions are aborted. ROUTE_CONFLICT unless the mirrored records of every partition
+    /// end where `ends` says. Does nothing if the producers already write to the target.
+    FailOver {
+        attempt: u64,
+        /// Every partition of the topics.
+        ends: Vec<PartitionEnd>,
+    },
     /// The source has everything before these offsets. Nothing after them is deleted while the topics are
     /// written back.
     WrittenBack {

@@ -75,6 +75,8 @@ pub const SERVES_OFFSETS_SINCE: i16 = 6;
 /// Version of LinkGroup from which on brokers enforce the ACLs for subnets. Their `metadata.version` does not say so,
 /// because tools infer other features from that level.
 pub const SUBNET_ACLS_SINCE: i16 = 7;
+/// Version of LinkTopics from which on brokers know [`TopicsOp::FailOver`].
+pub const FAILS_OVER_SINCE: i16 = 1;
 
 /// Most partitions of one topic on a broker with these APIs. Apache Kafka's controller creates at most as
 /// many at a time; the limit keeps requests and metadata entries small.

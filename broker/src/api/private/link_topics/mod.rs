@@ -1,6 +1,7 @@
 //! LinkTopics: a link pauses the producers of its topics, and moves them to the other cluster. A private API
 //! of Towpath.
 
+pub(crate) mod failover;
 mod hold;
 mod moves;
 pub(crate) mod owners;
@@ -63,7 +64,7 @@ async fn operate(broker: &Arc<BrokerState>, request: &LinkTopicsRequest) -> Resu
             to_its_end(broker, request).await?;
             describe(broker, request).await
         }
-        TopicsOp::Move { .. } | TopicsOp::Release | TopicsOp::Forget => {
+        TopicsOp::Move { .. } | TopicsOp::FailOver { .. } | TopicsOp::Release | TopicsOp::Forget => {
             to_its_end(broker, request).await?;
             Ok(owners::report_all(broker, request).await)
         }
@@ -117,6 +118,7 @@ async fn act(broker: &Arc<BrokerState>, request: &LinkTopicsRequest) -> Result<(
     match op {
         TopicsOp::Hold { attempt, for_ms } => producers.hold(*attempt, *for_ms).await,
         TopicsOp::Move { attempt, to, ends } => producers.move_to(*attempt, *to, ends).await,
+        TopicsOp::FailOver { attempt, ends } => producers.fail_over(*attempt, ends).await,
         TopicsOp::Release => producers.release().await,
         TopicsOp::Forget => producers.forget().await,
         TopicsOp::Describe

@@ -7,9 +7,11 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use towpath_wire::private::{LinkGroupError, PartitionEnd, Writes, code};
 
+use super::failover::take_step_everywhere;
 use super::hold::Hold;
-use super::owners::{End, settle_all};
+use super::owners::{End, Settled, settle_all};
 use super::{refused, writes};
+use crate::cluster::FailoverStep;
 use crate::metadata::config::{
     MIRROR_LINK, MIRROR_RETENTION, MIRROR_RETURNS, MIRROR_SOURCE_CLUSTER_ID, MIRROR_SOURCE_TOPIC_ID,
     MIRROR_STATE, MIRRORING, WRITTEN_BACK,
@@ -25,6 +27,8 @@ const HOLD_MAX: Duration = Duration::from_secs(60);
 const SETTLED_MARGIN: Duration = Duration::from_secs(3);
 /// How long a move waits for a partition that is being transferred.
 const ENDS_WITHIN: Duration = Duration::from_secs(2);
+/// How long a step of a failover waits for the other brokers.
+const FAILOVER_STEP_MAX: Duration = Duration::from_secs(10);
 const SETTLED_POLL: Duration = Duration::from_millis(10);
 /// The delay before a change with an unknown outcome is proposed again.
 const PROPOSE_AGAIN: Duration = Duration::from_millis(100);
@@ -96,6 +100,45 @@ impl Producers<'_> {
         if self.write_to(to) { Ok(()) } else { moved }
     }
 
+    /// After an error, the producers stay paused until the link's next attempt, or until the pause times out.
+    pub async fn fail_over(&self, attempt: u64, expected: &[PartitionEnd]) -> Result<(), LinkGroupError> {
+        if self.write_to(Writes::Target) {
+            return self.release().await;
+        }
+        self.hold.begin(self, attempt, HOLD_MAX).await?;
+        let expected: BTreeMap<_, _> =
+            expected.iter().map(|end| ((end.topic.as_str(), end.partition), end.offset)).collect();
+        for (topic, ends) in &self.take_step(FailoverStep::EndMirroring).await?.ends {
+            for (index, end) in ends {
+                // After an interrupted attempt, the link may have read the end offset behind the abort markers.
+                let offset = expected.get(&(topic.as_str(), *index)).copied();
+                if offset != end.boundary && offset != Some(end.log_end) {
+                    let message = format!("{topic}-{index} has an unexpected end offset, {}", end.log_end);
+                    return Err(refused(code::ROUTE_CONFLICT, message, "read the end offsets again"));
+                }
+            }
+        }
+        self.take_step(FailoverStep::AbortTransactions).await?;
+        let changed = BTreeMap::from([(MIRROR_STATE.to_owned(), WRITTEN_BACK.to_owned())]);
+        self.hold.end(self, None, self.altered(&changed, &[MIRROR_RETENTION])).await
+    }
+
+    async fn take_step(&self, step: FailoverStep) -> Result<Settled, LinkGroupError> {
+        let broker = self.broker;
+        let until = broker.env.elapsed() + FAILOVER_STEP_MAX;
+        loop {
+            match take_step_everywhere(broker, self.topics, step).await {
+                Ok(settled) => return Ok(settled),
+                Err(cause) if broker.env.elapsed() >= until || broker.stopping.is_cancelled() => {
+                    let message = format!("the failover timed out: {cause}");
+                    let fix = "check that all brokers of the target are running, and have the same version";
+                    return Err(refused(ResponseError::RequestTimedOut.code(), message, fix));
+                }
+                Err(_) => broker.env.sleep(SETTLED_POLL).await,
+            }
+        }
+    }
+
     fn write_to(&self, side: Writes) -> bool {
         let image = self.broker.metadata.image();
         self.topics.iter().all(|name| image.topic(name).and_then(|topic| writes(topic)) == Some(side))
@@ -128,7 +171,7 @@ impl Producers<'_> {
         let expected: BTreeMap<_, _> =
             expected.iter().map(|end| ((end.topic.as_str(), end.partition), end.offset)).collect();
         for (topic, ends) in &self.settled(self.broker.env.elapsed() + ENDS_WITHIN).await? {
-            for (index, End { log_end, is_durable, open_transaction }) in ends {
+            for (index, End { log_end, is_durable, open_transaction, .. }) in ends {
                 // Its marker would be written on the side that the link no longer reads.
                 if let Some(offset) = open_transaction {
                     let message = format!("a transaction is open in {topic}-{index} since offset {offset}");

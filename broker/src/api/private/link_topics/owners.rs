@@ -47,9 +47,9 @@ pub(super) struct PartitionReport {
 /// Confirms that no client can write to paused topics through one broker.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Settled {
-    ends: ByPartition<End>,
+    pub(super) ends: ByPartition<End>,
     /// The partitions of `__transaction_state` that have no open transaction on the topics.
-    coordinated: BTreeSet<i32>,
+    pub(super) coordinated: BTreeSet<i32>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -57,9 +57,12 @@ pub(super) struct End {
     pub log_end: i64,
     pub is_durable: bool,
     pub open_transaction: Option<i64>,
+    /// In a failover: the end of the mirrored records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boundary: Option<i64>,
 }
 
-fn owned(broker: &BrokerState, topic: &TopicImage) -> Vec<Arc<Partition>> {
+pub(super) fn owned(broker: &BrokerState, topic: &TopicImage) -> Vec<Arc<Partition>> {
     topic
         .owned_by(broker.config.node_id)
         .filter_map(|index| partition_of(broker, topic, index).ok())
@@ -160,7 +163,10 @@ pub fn settle(broker: &BrokerState, topics: &[String]) -> Result<Settled, String
                 }
             }
             let is_durable = offsets.high_watermark == offsets.log_end;
-            ends.insert(partition.name.index, End { log_end: offsets.log_end, is_durable, open_transaction });
+            ends.insert(
+                partition.name.index,
+                End { log_end: offsets.log_end, is_durable, open_transaction, boundary: None },
+            );
         }
     }
     if is_rebased {
@@ -172,9 +178,19 @@ pub fn settle(broker: &BrokerState, topics: &[String]) -> Result<Settled, String
 
 /// [`settle`] on every broker. A previous owner counts too, because it may still wait for the source.
 pub(super) async fn settle_all(broker: &BrokerState, topics: &[String]) -> Result<ByPartition<End>, String> {
-    let (image, mut all) = (broker.metadata.image(), settle(broker, topics)?);
-    let mut others =
-        broker.call_others::<Result<Settled, String>>(PeerRequest::LinkSettle(topics.to_vec())).await;
+    let own = settle(broker, topics)?;
+    let others = broker.call_others(PeerRequest::LinkSettle(topics.to_vec())).await;
+    collect(broker, topics, own, others).map(|all| all.ends)
+}
+
+/// Merges the results of the other brokers into this broker's, and checks that they cover every partition.
+pub(super) fn collect(
+    broker: &BrokerState,
+    topics: &[String],
+    mut all: Settled,
+    mut others: BTreeMap<i32, Result<Settled, String>>,
+) -> Result<Settled, String> {
+    let image = broker.metadata.image();
     for (id, _) in image.members().filter(|(id, _)| *id != broker.config.node_id && image.is_serving(*id)) {
         let other = others.remove(&id).ok_or_else(|| format!("broker {id} does not respond"))??;
         merge(&mut all.ends, other.ends);
@@ -183,7 +199,7 @@ pub(super) async fn settle_all(broker: &BrokerState, topics: &[String]) -> Resul
     if all.coordinated.len() < image.topic(STATE_TOPIC).map_or(0, |topic| topic.partitions.len()) {
         return Err("a transaction coordinator is not available".to_owned());
     }
-    check_complete(&image, topics, &all.ends).map(|()| all.ends)
+    check_complete(&image, topics, &all.ends).map(|()| all)
 }
 
 /// Checks that every partition of the topics has a result.

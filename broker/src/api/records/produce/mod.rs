@@ -499,6 +499,27 @@ async fn await_all(broker: &BrokerState, topics: Vec<TopicAppends>, limit: Durat
     ProduceResponse::default().with_responses(responses).with_throttle_time_ms(throttle_ms)
 }
 
+async fn source_response(
+    partition: &Partition,
+    response: oneshot::Receiver<Acknowledged>,
+    limit: Duration,
+) -> Result<Acknowledged, Failure> {
+    tokio::select! {
+        biased;
+        response = timeout(limit + FORWARD_MARGIN, response) => match response {
+            Ok(Ok(acknowledged)) => Ok(acknowledged),
+            Ok(Err(_)) => Err(Failure::new(ResponseError::LeaderNotAvailable, "the broker is stopping")),
+            Err(_) => {
+                let message = format!("the topic's source cluster did not respond within {limit:?}");
+                Err(Failure::new(ResponseError::RequestTimedOut, message))
+            }
+        },
+        () = partition.mirroring_ended() => {
+            Err(Failure::new(ResponseError::RequestTimedOut, "the topic has failed over from its source cluster"))
+        }
+    }
+}
+
 /// `throttle_ms` is raised to what a source asks for.
 async fn await_durable(
     index: i32,
@@ -533,34 +554,29 @@ async fn await_durable(
     };
     let (partition, appended) = match appended {
         Ok(Accepted::Here(partition, appended)) => (partition, appended),
-        Ok(Accepted::Forwarded(partition, answered)) => match timeout(limit + FORWARD_MARGIN, answered).await
-        {
-            Ok(Ok(Acknowledged { response, end, wal_end, throttle_ms: asked })) => {
-                if let Some(wal_end) = wal_end {
-                    partition.shared.wal.expedite(wal_end, FlushReason::Transaction);
-                    match timeout(limit, partition.logged(wal_end)).await {
-                        Ok(Ok(())) => {}
-                        Ok(Err(error)) => return failed(error.into()),
-                        Err(_) => {
-                            let message = format!("{}: not durable after {limit:?}", partition.name());
-                            return failed(Failure::new(ResponseError::RequestTimedOut, message));
+        Ok(Accepted::Forwarded(partition, answered)) => {
+            match source_response(&partition, answered, limit).await {
+                Ok(Acknowledged { response, end, wal_end, throttle_ms: asked }) => {
+                    if let Some(wal_end) = wal_end {
+                        partition.shared.wal.expedite(wal_end, FlushReason::Transaction);
+                        match timeout(limit, partition.logged(wal_end)).await {
+                            Ok(Ok(())) => {}
+                            Ok(Err(error)) => return failed(error.into()),
+                            Err(_) => {
+                                let message = format!("{}: not durable after {limit:?}", partition.name());
+                                return failed(Failure::new(ResponseError::RequestTimedOut, message));
+                            }
                         }
                     }
+                    if let Some(end) = end {
+                        partition.note_forwarded(end);
+                    }
+                    throttle_ms.fetch_max(asked, Ordering::Relaxed);
+                    return response;
                 }
-                if let Some(end) = end {
-                    partition.note_forwarded(end);
-                }
-                throttle_ms.fetch_max(asked, Ordering::Relaxed);
-                return response;
+                Err(failure) => return failed(failure),
             }
-            Ok(Err(_)) => {
-                return failed(Failure::new(ResponseError::LeaderNotAvailable, "the broker is stopping"));
-            }
-            Err(_) => {
-                let message = format!("the topic's source cluster did not respond within {limit:?}");
-                return failed(Failure::new(ResponseError::RequestTimedOut, message));
-            }
-        },
+        }
         Ok(Accepted::Relayed(relayed)) => {
             let Some((response, asked)) = relayed.await else {
                 let message = "the partition's new leader did not respond; the append may still succeed";

@@ -241,8 +241,13 @@ fn failure(error: ResponseError, version: i16) -> Failure {
             Failure::new(E::InvalidProducerEpoch, "the transactional ID has another producer epoch")
         }
         E::PolicyViolation => Failure::new(error, MIXED_TRANSACTION),
-        E::TransactionAbortable => {
-            let error = if version >= TRANSACTION_ABORTABLE_SINCE { error } else { E::InvalidTxnState };
+        // The Java client would retry UNKNOWN_PRODUCER_ID until its delivery timeout.
+        E::TransactionAbortable | E::UnknownProducerId => {
+            let error = if version >= TRANSACTION_ABORTABLE_SINCE {
+                E::TransactionAbortable
+            } else {
+                E::InvalidTxnState
+            };
             Failure::new(error, "the partition was not added to the transaction")
         }
         E::ConcurrentTransactions => {

@@ -363,3 +363,31 @@ async fn a_sequence_gap_on_the_source_is_retriable_only_behind_a_rejected_batch(
         assert_eq!(sides.committed().await, ["first", "second", "third"]);
     }
 }
+
+#[tokio::test]
+async fn a_producer_aborts_the_transaction_that_a_failover_has_interrupted_and_continues() {
+    for is_v2 in PROTOCOLS {
+        let sides = Sides::start().await;
+        let target = &sides.target.shared;
+        let mut producer = sides.producer(is_v2, 60_000).await;
+        producer.send(&[0], "interrupted").await.unwrap();
+        let ends = vec![PartitionEnd { topic: TOPIC.into(), partition: 0, offset: 0 }];
+        let op = TopicsOp::FailOver { attempt: 1, ends };
+        let request =
+            LinkTopicsRequest { link: "shop".into(), topics: vec![TOPIC.into()], op, check_forwarding: None };
+        assert_eq!(link_topics::handle(target, request).await.error.map(|error| error.message), None);
+
+        let abortable = if is_v2 { E::TransactionAbortable } else { E::UnknownProducerId };
+        assert_eq!(producer.commit().await, Err(abortable));
+        producer.abort().await.unwrap();
+        if !is_v2 {
+            let current =
+                target.transactions.init_producer("payments", Some(producer.current), 60_000).await.unwrap();
+            producer = Producer { current, ..Producer::new(target, "payments", is_v2) };
+        }
+        producer.send(&[0], "repeated").await.unwrap();
+        producer.commit().await.unwrap();
+        until(target, async || !client::read_committed(target, TOPIC, 0).await.is_empty()).await;
+        assert_eq!(client::read_committed(target, TOPIC, 0).await, ["repeated"]);
+    }
+}

@@ -296,6 +296,7 @@ impl Client {
             TopicsOp::Describe | TopicsOp::WrittenBack { .. } => self.slow_lane(),
             TopicsOp::Hold { .. }
             | TopicsOp::Move { .. }
+            | TopicsOp::FailOver { .. }
             | TopicsOp::CheckReturn
             | TopicsOp::Release
             | TopicsOp::Forget => None,
