@@ -154,18 +154,18 @@ const LAYERS: [(&str, &str); 5] = [
     ),
     (
         "linker/mirror/src/",
-        "arrivals limits maps outgoing_batches workers partition translate read write idle strays diff worker_session",
+        "arrivals limits maps outgoing_batches workers partition translate read write idle strays failover diff worker_session",
     ),
     (
         "linker/src/",
         "connections load rest sampling schemas link throttling producers moves starvation connectors discovery tasks family status \
-         tables handles runner claims surveys evidence readiness source_watch plan_check supervisor migration service commands \
-         http doctor worker",
+         tables handles runner claims surveys evidence readiness source_watch plan_check failover supervisor migration service \
+         commands http doctor worker",
     ),
     (
         "linker/src/link/",
-        "agreements rejections halt alarms context access configs retention offsets start topics restart mirror_maker \
-         other_topics halted_partitions",
+        "agreements rejections halt failover alarms context access configs retention offsets start topics restart \
+         mirror_maker other_topics halted_partitions",
     ),
 ];
 

@@ -12,6 +12,7 @@ pub mod connectors;
 pub mod discovery;
 pub mod doctor;
 mod evidence;
+mod failover;
 pub mod family;
 mod handles;
 pub mod http;

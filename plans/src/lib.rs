@@ -12,6 +12,7 @@
 //! | [`waves`]      | which groups of a family move at the same time, and how long these soak                  |
 //! | [`rollout`]    | when a group is ready to follow its redeployed members, and when it has stopped          |
 //! | [`owners`]     | whether the owner of each group and producer redeploys now, waits, or is done            |
+//! | [`failover`]   | what a move without the source decides, and what is known about its tail                 |
 //! | [`alarms`]     | the kinds of alarms, what each stops, and the list that people see                       |
 //! | [`changes`]    | which cluster has changed a topic, group or user, and whether the link follows            |
 //! | [`starvation`] | which records a group cannot receive on its side, and for how long                       |
@@ -41,6 +42,7 @@ pub mod cost;
 pub mod diff;
 pub mod discovery;
 pub mod evidence;
+pub mod failover;
 pub mod gates;
 pub mod migration;
 pub mod model;

@@ -5,7 +5,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use clap::Args;
 use clap_complete::engine::ArgValueCandidates;
 use towpath_api::{CommandBody, WHEN_READY_DEFAULT_MS};
-use towpath_plans::gates::{Acceptance, GatedCommand};
+use towpath_plans::gates::{Acceptance, GatedCommand, Risk};
 use towpath_plans::model::parse_duration;
 
 use super::accept::AcceptParser;
@@ -169,9 +169,9 @@ async fn run(verb: &str, arguments: Arguments, body: CommandBody, output: Output
     request.accept_outage = arguments.accept_outage;
     request.accept_memberless = body.request.accept_memberless;
     if arguments.families.are_several() {
-        if !request.dry_run {
+        if !request.dry_run && !body.accept.contains(&Risk::SourceLost.into()) {
             let message = format!(
-                "{verb} moves one family at a time; several families are allowed only with --dry-run"
+                "{verb} moves one family at a time; several families are allowed only with --dry-run, or in a failover"
             );
             return Err(Failure::usage(message, format!("towpath {verb} FAMILY")));
         }

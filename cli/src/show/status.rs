@@ -39,6 +39,7 @@ pub struct View {
 
 pub fn family(status: &FamilyStatus, view: View) -> String {
     let mut parts = vec![verdict(status)];
+    parts.extend(status.failover.as_ref().map(|failover| failover.summary().replace("; ", ";\n  ")));
     if is_over(status) {
         parts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
         if let Some(watch) = &status.source_watch {
@@ -59,6 +60,11 @@ pub fn family(status: &FamilyStatus, view: View) -> String {
         let mut texts = alarms::sentences(None, &status.alarms, &status.alarm_details);
         texts.extend(status.alarm_details.iter().map(|alarm| alarms::alarm(None, alarm)));
         parts.push(texts.join("\n"));
+    }
+    if status.topics.is_empty() && is_failed_over(status) {
+        parts.push(groups(status, view));
+        parts.extend((!view.live).then(|| next(status)));
+        return trimmed(&parts.join("\n\n"));
     }
     parts.extend(owners(&status.owners));
     parts.push(if view.partitions { partitions(&status.topics, view) } else { topics(&status.topics, view) });
@@ -159,6 +165,11 @@ fn is_over(status: &FamilyStatus) -> bool {
     matches!(status.link.state.as_str(), "cancelled" | "completed")
 }
 
+/// Whether the write-back still waits for the source.
+fn is_failed_over(status: &FamilyStatus) -> bool {
+    !is_over(status) && status.failover.as_ref().is_some_and(|failover| failover.returned_ms.is_none())
+}
+
 fn verdict(status: &FamilyStatus) -> String {
     let link = &status.link;
     let since = link.since_ms.map(|at_ms| format!(" since {}", date(at_ms))).unwrap_or_default();
@@ -173,7 +184,8 @@ fn verdict(status: &FamilyStatus) -> String {
             silent.push(outage.cluster.as_str());
         }
     }
-    let (state, unreachable) = match (link.state.as_str(), silent.join(" and ")) {
+    let state = if is_failed_over(status) { "failed over" } else { link.state.as_str() };
+    let (state, unreachable) = match (state, silent.join(" and ")) {
         (state, silent) if silent.is_empty() => (state, String::new()),
         ("mirroring", silent) => ("not mirroring", format!(": {silent} cannot be reached")),
         (state, silent) => (state, format!("; {silent} cannot be reached")),
@@ -197,7 +209,7 @@ fn producers(status: &FamilyStatus) -> String {
     let since = date(producers.since_ms);
     match (producers.is_moving, producers.side) {
         (true, _) => "\nproducers are being moved".to_owned(),
-        _ if status.link.state == "completed" => String::new(),
+        _ if status.link.state == "completed" || is_failed_over(status) => String::new(),
         (false, Side::Source) => match &status.target_writes {
             Some(writes) => format!(
                 "\nproducers were rolled back at {since}, but may still write to {target}:\n  {}",
@@ -545,6 +557,10 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     let heads = ["family", "link", "topics", "behind", "lag", "groups moved", "diff", "alarms"];
     let mut lines = table(&heads, view.colours);
     for family in &status.families {
+        if is_failed_over(family) {
+            lines.add_row([comfy_table::Cell::new(&family.family), link(family)]);
+            continue;
+        }
         let moved = family.groups.iter().filter(|group| group.record.route() == Route::Target).count();
         let lags: Option<Vec<i64>> = family.topics.iter().map(TopicStatus::lag_ms).collect();
         lines.add_row([
@@ -635,6 +651,9 @@ fn alarms_cell(family: &FamilyStatus) -> comfy_table::Cell {
 }
 
 fn link(family: &FamilyStatus) -> comfy_table::Cell {
+    if is_failed_over(family) {
+        return cell("failed over", Tone::Odd);
+    }
     if !family.outages.is_empty() && family.outages.iter().all(|outage| outage.is_login_rejected) {
         return cell("login rejected", Tone::Bad);
     }

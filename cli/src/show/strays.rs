@@ -1,6 +1,6 @@
 //! The direct writes of a family, as a table.
 
-use towpath_api::StraysSeen;
+use towpath_api::{Strays, StraysSeen};
 
 use super::{count, counted, numbers, table, trimmed};
 
@@ -43,14 +43,19 @@ pub fn table_of(seen: &StraysSeen) -> String {
         ]);
     }
     numbers(&mut lines, &[2, 3]);
-    let next = if left > 0 { "strays copy" } else { "status" };
+    if !seen.recomputed_topics.is_empty() {
+        verdict.push_str(&format!(
+            "\ncomputed again after the failover, and not copied: {}",
+            seen.recomputed_topics.join(", ")
+        ));
+    }
+    let is_copied_next = |it: &Strays| it.records > it.copied && !seen.recomputed_topics.contains(&it.topic);
+    let next = if seen.strays.iter().any(is_copied_next) { "strays copy" } else { "status" };
     trimmed(&format!("{verdict}\n\n{lines}\n\ntowpath {next} {family}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use towpath_api::Strays;
-
     use super::*;
 
     #[test]
@@ -65,7 +70,12 @@ mod tests {
                 undecided_from: None,
                 copied,
             };
-            table_of(&StraysSeen { family: "views".into(), strays: vec![strays], quiet_remaining_ms: None })
+            table_of(&StraysSeen {
+                family: "views".into(),
+                strays: vec![strays],
+                recomputed_topics: Vec::new(),
+                quiet_remaining_ms: None,
+            })
         };
         assert!(
             strays(1).starts_with("views: 3 records written directly, 2 of them not yet copied\n"),
@@ -75,8 +85,12 @@ mod tests {
         assert!(strays(1).contains("10, 13") && strays(1).ends_with("\ntowpath strays copy views"));
         assert!(strays(3).starts_with("views: 3 records written directly, none left to copy\n"));
         assert!(strays(3).ends_with("\ntowpath status views"));
-        let none =
-            table_of(&StraysSeen { family: "views".into(), strays: Vec::new(), quiet_remaining_ms: None });
+        let none = table_of(&StraysSeen {
+            family: "views".into(),
+            strays: Vec::new(),
+            recomputed_topics: Vec::new(),
+            quiet_remaining_ms: None,
+        });
         assert!(none.starts_with("views: no direct writes"));
     }
 }

@@ -128,7 +128,7 @@ impl AlarmRows {
             Body::FenceLapsed { group, .. } => (Tone::Bad, Some((AlarmKind::HoldExpired, group.clone()))),
             Body::Lost { .. } | Body::TargetLost { .. } => (Tone::Bad, None),
             Body::Resumed { alarms, .. } if !alarms.is_empty() => (Tone::Bad, None),
-            Body::KeyReplaced { .. } => (Tone::Caution, None),
+            Body::KeyReplaced { .. } | Body::Failover(_) => (Tone::Caution, None),
             Body::Table(event) if let Some(tone) = table::alarm(event) => (tone, None),
             _ => return,
         };

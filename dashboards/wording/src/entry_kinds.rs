@@ -33,6 +33,7 @@ pub fn kind_of(body: &Body) -> (&'static str, Treatment) {
         Body::AccessCopied { .. } => ("access_copied", Noted),
         Body::OffsetsFilled { .. } => ("offsets_filled", Noted),
         Body::HistoryOmitted(_) => ("history_omitted", Noted),
+        Body::Failover(_) => ("failover", ALARMS),
         Body::KeysReordered(_) => ("keys_reordered", Noted),
         Body::LateWrites(_) => ("late_writes", Noted),
         Body::SourceWatched { .. } => ("source_watched", Noted),

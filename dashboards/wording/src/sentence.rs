@@ -64,6 +64,7 @@ fn link(body: &Body) -> Option<String> {
             format!("{topic} is mirrored, {}{differing}", plural(i64::from(*partitions), "partition"))
         }
         Body::TopicEnded { sentence, .. } => sentence.clone(),
+        Body::Failover(failover) => failover.summary(),
         Body::KeysReordered(order) => order.summary(),
         Body::SourceWatched { is_observed, is_quiet } => format!(
             "the source {} for late writes; its quiet period {}",

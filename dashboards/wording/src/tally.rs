@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use towpath_plans::Side;
 use towpath_plans::evidence::{Body, RedeliveryBasis, TopicLateWrites};
+use towpath_plans::failover::Failover;
 use towpath_plans::transition::Repeated;
 
 #[derive(Default)]
@@ -20,6 +21,8 @@ pub struct Tally {
     /// The latest totals, by topic.
     late_writes: BTreeMap<String, TopicLateWrites>,
     is_source_unobserved: bool,
+    /// The latest state of the latest failover.
+    failover: Option<Failover>,
     has_lost_target: bool,
     has_ended_topic: bool,
     has_written_to_target: bool,
@@ -57,11 +60,27 @@ impl Tally {
             Body::SourceWatched { is_observed, is_quiet } => {
                 self.is_source_unobserved = !is_observed && !is_quiet
             }
+            Body::Failover(failover) => self.take_failover(failover),
             Body::TopicEnded { .. } => self.has_ended_topic = true,
             Body::TargetLost { .. } => self.has_lost_target = true,
             Body::ProducersChanged { side: Side::Target, .. } => self.has_written_to_target = true,
             _ => {}
         }
+    }
+
+    /// Each entry replaces the figures of the one before. A later failover lists the earlier tails again, unless
+    /// they were copied.
+    fn take_failover(&mut self, failover: &Failover) {
+        if let Some(before) = self.failover.replace(failover.clone()) {
+            self.lost = self.lost.saturating_sub(before.uncopied_records());
+            if before.requested_ms == failover.requested_ms {
+                self.redelivered_max = self.redelivered_max.saturating_sub(before.repeated_offsets());
+            }
+        }
+        self.lost = self.lost.saturating_add(failover.uncopied_records());
+        self.redelivered_max = self.redelivered_max.saturating_add(failover.repeated_offsets());
+        // The consumers on the source may have processed records after their last commit.
+        self.has_uncounted_redeliveries |= !failover.groups.is_empty();
     }
 
     /// The direct writes since the completion that the target has received.
@@ -83,6 +102,7 @@ impl Tally {
     pub fn has_uncounted_losses(&self) -> bool {
         self.has_unread_late_writes()
             || self.has_ended_topic
+            || self.failover.as_ref().is_some_and(|failover| !failover.are_tails_counted())
             || (self.has_lost_target && self.has_written_to_target)
     }
 }

@@ -67,6 +67,10 @@ pub struct StraysSeen {
     pub family: String,
     /// One entry per partition that has direct writes.
     pub strays: Vec<Strays>,
+    /// The topics whose tail an application has computed again after a failover, and that `strays copy` omits; absent
+    /// if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recomputed_topics: Vec<String>,
     /// The least time that the source must still be without direct writes until all producers count as
     /// redeployed, in milliseconds. It is absent before the producer cutover, and if the source cannot be
     /// sampled.

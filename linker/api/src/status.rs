@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use towpath_plans::Side;
 use towpath_plans::alarms::{Alarm, FixCommand};
 use towpath_plans::evidence::TopicKeyOrder;
+use towpath_plans::failover::Failover;
 use towpath_plans::gates::{Permission, Verdict};
 use towpath_plans::owners::OwnerAnswer;
 use towpath_plans::transition::{GroupMove, LinkRecord, LinkState, ProducersMove};
@@ -24,7 +25,7 @@ pub struct ServiceStatus {
     pub service: String,
     /// The service's software version.
     pub version: String,
-    /// Running families, sorted by name.
+    /// Running families, and those that have failed over and wait for their source, sorted by name.
     pub families: Vec<FamilyStatus>,
     /// Families that are linked but not running yet, each with the reason.
     pub starting: BTreeMap<String, String>,
@@ -105,6 +106,9 @@ pub struct FamilyStatus {
     /// What protects a completed family from clients that still use the source; absent once that watch has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_watch: Option<SourceWatch>,
+    /// The latest cutover without the source; absent once the producers have been rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<Failover>,
     /// The topics in which direct writes have reordered keys; absent if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key_order: Vec<TopicKeyOrder>,
@@ -527,6 +531,9 @@ pub struct Affected {
     /// Whether the family is completed, so that it has only the target and no mirror; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_completed: bool,
+    /// Whether the family has failed over, so that only its write-back needs the source; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_failed_over: bool,
 }
 
 #[cfg(test)]

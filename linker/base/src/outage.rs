@@ -46,6 +46,9 @@ fn outage_of(
     redeployed: &Redeployed,
 ) -> Outage {
     let ProbeFailure { reason, is_login_rejected, fix } = unreachable.failure;
+    let linked =
+        families.iter().filter(|it| it.link.state != LinkState::Created && it.pending_failover().is_none());
+    let can_fail_over = BTreeSet::from_iter(linked.map(|record| record.linked.plan.family.as_str()));
     let families = affected(&cluster, is_login_rejected, families, redeployed);
     let mut fix = fix.unwrap_or_else(|| {
         let then = if families.iter().all(|family| family.is_completed) {
@@ -58,6 +61,14 @@ fn outage_of(
              --bootstrap-server {bootstrap}` on the service's host); {then}"
         )
     });
+    if families
+        .iter()
+        .any(|family| family.side == Side::Source && can_fail_over.contains(family.family.as_str()))
+    {
+        fix.push_str(
+            "; to continue without it, begin with `towpath cutover --all --accept source-lost --dry-run`",
+        );
+    }
     fix.push_str(&if_target_lost(&families));
     Outage { cluster, since_ms: unreachable.since_ms, reason, is_login_rejected, families, fix }
 }
@@ -132,8 +143,15 @@ fn unreachable_cause(outage: &Outage) -> String {
     if let Some(dependent) = dependent {
         cause.push_str(&format!(", so {dependent} cannot receive records from {cluster}"));
     }
+    let failed_over =
+        Vec::from_iter(families.iter().filter(|it| it.has_failed_over).map(|it| it.family.as_str()));
+    if !failed_over.is_empty() {
+        cause.push_str(&format!("; the target serves {} since the failover", named(&failed_over)));
+    }
     // Without this, an outage of a source that stops no group would seem harmless.
-    if stopped.is_none() && families.iter().any(|family| family.side == Side::Source) {
+    if stopped.is_none()
+        && families.iter().any(|family| family.side == Side::Source && !family.has_failed_over)
+    {
         cause.push_str("; producers that have not been cut over cannot write, even through the target");
     }
     cause
@@ -198,6 +216,7 @@ fn affected(
                 running,
                 dependent: Vec::new(),
                 is_completed: true,
+                has_failed_over: false,
             });
         }
         if record.is_over() {
@@ -210,7 +229,8 @@ fn affected(
                 continue;
             }
             // Once the producers have moved, some of them may write to either cluster.
-            let has_producers = side == Side::Source || record.producers.is_some();
+            let has_failed_over = side == Side::Source && record.pending_failover().is_some();
+            let has_producers = (side == Side::Source || record.producers.is_some()) && !has_failed_over;
             let (mut stopped, mut running, mut dependent) = (Vec::new(), Vec::new(), Vec::new());
             for group in plan.groups.iter().map(|group| &group.name) {
                 // A group without a record is on the source. A cancelled or completed one is not reported.
@@ -240,6 +260,7 @@ fn affected(
                 running,
                 dependent,
                 is_completed: false,
+                has_failed_over,
             });
         }
     }

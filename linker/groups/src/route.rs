@@ -120,6 +120,11 @@ impl TargetGroup {
         self.held.as_ref()?.hold_timeout_ms()
     }
 
+    /// Whether a Kafka target withholds some of the group's partitions after a partial cutover.
+    pub fn is_shared(&self) -> bool {
+        self.held.as_ref().is_some_and(|held| held.share().is_some())
+    }
+
     /// Whether the target can have a share of the group's partitions.
     pub fn can_share(&self) -> bool {
         match &self.held {

@@ -13,6 +13,7 @@
 
 pub mod arrivals;
 pub mod diff;
+pub mod failover;
 pub mod idle;
 pub mod limits;
 pub mod maps;
@@ -144,6 +145,7 @@ pub struct Mirror {
     tails: tail::Tails,
     padding: padding::Padding,
     pub direct_writes: strays::DirectWrites,
+    failover: failover::FailoverState,
     opposite_write: Mutex<Option<rival::OppositeWrite>>,
     /// Write-locked while the target may already forward producers, although the mirror has not changed its
     /// direction yet.
@@ -197,6 +199,7 @@ impl Mirror {
             tails: tail::Tails::default(),
             padding: padding::Padding::default(),
             direct_writes: strays::DirectWrites::default(),
+            failover: failover::FailoverState::default(),
             opposite_write: Mutex::default(),
             switching: tokio::sync::RwLock::default(),
             acknowledged: watch::Sender::new(0),
@@ -338,7 +341,7 @@ impl Mirror {
     }
 
     fn start_fetcher(self: &Arc<Self>, running: &mut Running, route: BrokerRoute) {
-        if running.stop.is_cancelled() || running.fetchers.contains_key(&route.key()) {
+        if running.stop.is_cancelled() || self.is_suspended() || running.fetchers.contains_key(&route.key()) {
             return;
         }
         let stop = running.stop.child_token();
@@ -390,6 +393,10 @@ impl Mirror {
     pub fn resume(self: &Arc<Self>) {
         *self.running.lock() = Running::default();
         self.is_flushing.send_replace(false);
+        self.start_fetchers();
+    }
+
+    fn start_fetchers(self: &Arc<Self>) {
         for mirrored in self.partitions() {
             self.place(mirrored);
         }

@@ -10,8 +10,8 @@ use towpath_plans::OperationKind;
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 
-use super::target_lost;
 use super::target_lost::TargetLost;
+use super::{failover, target_lost};
 use crate::family::mover_of;
 use crate::migration::waves::Waves;
 use crate::producers::Direct;
@@ -30,6 +30,15 @@ impl Service {
         group: Option<&str>,
         request: &Request,
     ) -> Result<Arc<Operation>, LinkerError> {
+        if verb == MoveKind::Cutover && request.allows(Risk::SourceLost) {
+            if group.is_some() || request.partitions.is_some() || request.when_ready_ms.is_some() {
+                return Err(LinkerError::refused(
+                    "a failover moves all groups and producers of a family at once",
+                    format!("run `towpath cutover {family} --accept source-lost`"),
+                ));
+            }
+            return failover::begin(self, family, request);
+        }
         let running = self.family(family)?;
         if request.partitions.is_some_and(|count| count < 1) {
             return Err(LinkerError::refused(

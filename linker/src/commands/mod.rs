@@ -6,6 +6,7 @@ mod cancel;
 mod compare;
 mod complete;
 mod cutover;
+mod failover;
 mod handbook;
 mod link;
 mod migrate;

@@ -107,6 +107,11 @@ pub async fn examine_config(
             "pass the plan files as arguments",
         ));
     }
+    for (source, target) in BTreeSet::from_iter(plans.iter().map(|plan| (&plan.source, &plan.target))) {
+        if let (Some(source), Some(target)) = (connected.get(source), connected.get(target)) {
+            checks.extend(network::check_site(&service, source, target).await);
+        }
+    }
     for plan in plans {
         checks.extend(permissions::check(plan, &config, &connected).await);
         checks.extend(Box::pin(freshness::check(plan, &config, connected.get(&plan.source), env)).await);

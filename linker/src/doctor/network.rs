@@ -1,9 +1,10 @@
-//! Whether the socket buffers of a distant cluster limit the link.
+//! Whether the socket buffers of a distant cluster limit the link, and whether the service could fail over.
 
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
 use towpath_api::doctor::Check;
+use towpath_linker_base::cluster::Cluster;
 use towpath_wire::client::admin::{ConfigResource, describe_configs};
 use towpath_wire::client::{Client, To};
 
@@ -36,6 +37,22 @@ pub(super) async fn check(subject: &Subject, client: &Client) -> Option<Check> {
         let limit = limit_of(bytes, round_trip)?;
         Some(subject.warn("network", format!("broker {broker} has {name}={bytes}, so {limit}"), FIX))
     })
+}
+
+/// Warns if the service is nearer to the source than to the target. It may then be lost together with the source.
+pub(super) async fn check_site(subject: &Subject, source: &Cluster, target: &Cluster) -> Option<Check> {
+    let round_trip = round_trip_if_distant(&target.client, target.client.brokers().first()?.id).await?;
+    let to_source = round_trip_if_distant(&source.client, source.client.brokers().first()?.id).await;
+    if to_source.is_some_and(|to_source| 2 * to_source > round_trip) {
+        return None;
+    }
+    let message = format!(
+        "the service is nearer to {} than to {} ({} ms), so it may be lost with the source, and cannot fail over then",
+        source.name,
+        target.name,
+        round_trip.as_millis()
+    );
+    Some(subject.warn("site", message, "run the service, or a standby, and its store at the target's site"))
 }
 
 /// A near broker can respond slowly to the first requests of a connection, so it gets several more.

@@ -106,6 +106,13 @@ impl Running {
                 }
             }
         }
+        if self.link.mirror.is_suspended() {
+            action = format!("hold the groups on {}, and count the failover's tail", self.link.source.name);
+            command = format!("towpath status {family} --watch");
+        } else if self.link.uncopied_tails().iter().any(|it| it.tail.recomputed_by.is_none()) {
+            action = format!("copy the failover's tail, then {action}");
+            command = format!("towpath strays copy {family}");
+        }
         let returning = returning_groups(status, stage.as_ref());
         if !returning.is_empty() {
             action += &format!(

@@ -38,6 +38,13 @@ pub struct Starting {
     pub stop: CancellationToken,
 }
 
+impl Starting {
+    pub fn cause_and_fix(&self) -> (&str, &str) {
+        let fix = "wait, or resolve the error above; `towpath status` shows when the family runs";
+        self.why.split_once("; fix: ").unwrap_or((&self.why, fix))
+    }
+}
+
 impl Families {
     pub fn new(journal: Journal) -> Families {
         Families { journal, by_name: Arc::default() }
@@ -95,10 +102,10 @@ impl Families {
         let families = self.by_name.read();
         match families.get(name) {
             Some(Family::Running(running)) => Ok(running.clone()),
-            Some(Family::Starting(starting)) => Err(LinkerError::refused(
-                format!("family {name} {NOT_RUNNING_YET}: {}", starting.why),
-                "wait, or resolve the error above; `towpath status` shows when the family runs",
-            )),
+            Some(Family::Starting(starting)) => {
+                let (cause, fix) = starting.cause_and_fix();
+                Err(LinkerError::refused(format!("family {name} {NOT_RUNNING_YET}: {cause}"), fix))
+            }
             None if let Some(sentence) = self.completed(name) => Err(LinkerError::refused(
                 sentence,
                 format!(

@@ -8,7 +8,8 @@ use axum::extract::{Query, State};
 use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use towpath_api::{ClusterAnswer, Clusters, ClustersQuery};
+use towpath_api::{ClusterAnswer, Clusters, ClustersQuery, OperationView};
+use towpath_plans::gates::Risk;
 use towpath_wire::client::Client;
 
 use super::HandlerState;
@@ -28,7 +29,11 @@ pub async fn answering(
     let sides = query.family.and_then(|family| {
         let plan =
             service.journal().with(|recorded| Some(recorded.families.get(&family)?.linked.plan.clone()));
-        plan.map(|plan| vec![plan.source, plan.target])
+        let is_failover =
+            |view: &OperationView| view.ended_ms.is_none() && view.request.allows(Risk::SourceLost);
+        // A failover does not wait for the source.
+        let needs_source = !service.operations().map_of(&family, is_failover).contains(&true);
+        plan.map(|plan| if needs_source { vec![plan.source, plan.target] } else { vec![plan.target] })
             .or_else(|| Some(vec![service.tables().status(&family).ok()?.cluster]))
     });
     let named = query.names.map(|names| names.split(',').map(str::to_owned).collect());

@@ -68,7 +68,16 @@ impl FromRequest<HandlerState> for CommandRequest {
 
 /// `GET /v1/status`.
 pub async fn all(State(shared): State<HandlerState>) -> Json<ServiceStatus> {
-    Json(crate::service::status(&shared.service))
+    let mut status = crate::service::status(&shared.service);
+    // A family that has failed over has a status, although its link does not run.
+    for family in Vec::from_iter(status.starting.keys().cloned()) {
+        if let Some(failed_over) = shared.service.failed_over_family(&family, &status.outages) {
+            status.starting.remove(&family);
+            status.families.push(failed_over);
+        }
+    }
+    status.families.sort_by(|left, right| left.family.cmp(&right.family));
+    Json(status)
 }
 
 /// `GET /v1/families`: the names that verbs take.
@@ -101,8 +110,10 @@ pub async fn status(
     /// Right after a start, groups would be shown without their offsets and holds. On a busy machine, the first poll
     /// takes more than a second. An unreachable cluster delays the response by this much.
     const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(5);
-    if let Some(ended) = shared.service.ended_family(&family, &shared.service.outages()) {
-        return Ok(Json(ended));
+    let outages = shared.service.outages();
+    let ended = shared.service.ended_family(&family, &outages);
+    if let Some(recorded) = ended.or_else(|| shared.service.failed_over_family(&family, &outages)) {
+        return Ok(Json(recorded));
     }
     let running = running(&shared, &family)?;
     let polls: Vec<_> = running.movers.values().map(|mover| mover.first_poll()).collect();
@@ -299,7 +310,10 @@ pub async fn strays(
     let running = running(&shared, &family)?;
     let strays = running.link.mirror.strays().await?;
     let quiet_remaining_ms = Box::pin(running.producers.remaining_quiet_ms()).await;
-    Ok(Json(StraysSeen { family, strays, quiet_remaining_ms }))
+    let recomputed = running.link.uncopied_tails().into_iter().filter(|it| it.tail.recomputed_by.is_some());
+    let mut recomputed_topics = Vec::from_iter(recomputed.map(|it| it.id.topic));
+    recomputed_topics.dedup();
+    Ok(Json(StraysSeen { family, strays, recomputed_topics, quiet_remaining_ms }))
 }
 
 /// `POST /v1/families/{family}/strays/copy`.

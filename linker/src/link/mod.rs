@@ -5,6 +5,7 @@ pub(crate) mod agreements;
 pub(crate) mod alarms;
 mod configs;
 pub mod context;
+pub(crate) mod failover;
 pub mod halt;
 mod halted_partitions;
 pub mod mirror_maker;

@@ -211,6 +211,11 @@ impl Mover {
         let _ = self.published.clone().wait_for(|published| published.status.is_some()).await;
     }
 
+    /// Waits until the group is in the state that the journal records, or its owner has ended.
+    pub async fn recovered(&self) {
+        let _ = self.published.clone().wait_for(|published| published.is_recovered).await;
+    }
+
     /// Reads the status of the last poll without copying it; `None` before the first poll. It has neither the
     /// alarms nor the current record. `read` must take no lock.
     pub fn with_last_poll<T>(&self, read: impl FnOnce(&GroupStatus) -> T) -> Option<T> {

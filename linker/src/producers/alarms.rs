@@ -13,6 +13,7 @@ use crate::link::alarms::one_for_each_topic;
 impl Producers {
     pub fn alarms(&self) -> Vec<Alarm> {
         let mut alarms = one_for_each_topic(self.direct_write_alarms());
+        alarms.extend(self.tail_alarms());
         alarms.extend(self.late_write_alarms());
         alarms.extend(self.dual_write_alarms());
         alarms.extend(self.reorder_alarms());
@@ -39,6 +40,9 @@ impl Producers {
             alarms.push(self.of_log(alarm, &id, side).named(format!("{from} to {to}")));
         }
         for (id, side, offsets) in mirror.strays_waiting() {
+            if mirror.is_in_tail(&id, side, offsets.start) {
+                continue;
+            }
             let (from, to) = (offsets.start, offsets.end - 1);
             let written = format!("{id}: direct writes on the {side}, from offset {from} to {to}");
             let alarm = if self.link.mirrors_both_ways() {

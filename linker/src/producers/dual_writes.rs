@@ -114,6 +114,8 @@ impl Producers {
     /// By topic, the last and the first waiting direct writes of the partitions, beginning with the one that has the most.
     fn uncopied_samples(&self) -> BTreeMap<String, Vec<Sample>> {
         let mut waiting = self.link.mirror.strays_waiting();
+        // A tail can consist of batches that their producers have retried on the target.
+        waiting.retain(|(id, side, offsets)| !self.link.mirror.is_in_tail(id, *side, offsets.start));
         waiting.sort_by_key(|(_, _, offsets)| Reverse(offsets.end - offsets.start));
         let mut by_topic: BTreeMap<String, Vec<Sample>> = BTreeMap::new();
         for (id, side, Range { start, end }) in waiting {
@@ -134,6 +136,7 @@ impl Producers {
         let since_ms = self.link.env.now_ms() - COPIED_FOR_MS;
         let mut copied = self.link.mirror.last_direct_writes(Side::Source);
         copied.retain(|last| last.copied_ms.is_some_and(|ms| ms >= since_ms));
+        copied.retain(|last| !self.link.mirror.is_in_tail(&last.id, Side::Source, last.end - 1));
         copied.sort_by_key(|last| last.copied_ms);
         let mut by_topic = BTreeMap::new();
         for last in copied {

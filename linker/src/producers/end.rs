@@ -35,6 +35,7 @@ impl Producers {
     /// The producers do not write to the target, or the family's moves are halted.
     pub fn check_moved(&self) -> Result<(), LinkerError> {
         self.link.halt.check_not_halted()?;
+        self.link.check_not_suspended()?;
         let family = self.link.family();
         let record = self.record();
         if self.has_topics() && record.state != ProducersState::AtTarget {
@@ -77,6 +78,7 @@ impl Producers {
         if !request.allows(Risk::Diff) {
             Box::pin(self.check_late_topics()).await?;
         }
+        self.check_ordinary_tails_copied(request)?;
         if !self.has_topics() || request.allows(Risk::Strays) {
             return Ok(());
         }
@@ -180,8 +182,9 @@ impl Producers {
         let mirror = &self.link.mirror;
         let ends =
             ends(&self.link.source.client, Side::Source, &self.link.topic_sync.selected().await?).await?;
-        let (ends, unmirrored): (Ends, Ends) =
+        let (mut ends, unmirrored): (Ends, Ends) =
             ends.into_iter().partition(|(id, _)| mirror.partition(id).is_some());
+        ends.retain(|id, _| mirror.lost_at_return(id).is_none());
         let late_topics = self.link.topic_sync.late_topics();
         let mut left: Vec<String> = unmirrored
             .iter()
@@ -195,6 +198,10 @@ impl Producers {
             ),
         }
         for strays in mirror.strays().await?.into_iter().filter(|strays| strays.side == Side::Source) {
+            if mirror.lost_at_return(&TopicPartition::new(strays.topic.as_str(), strays.partition)).is_some()
+            {
+                continue;
+            }
             let (id, records) = (
                 format!("{}-{}", strays.topic, strays.partition),
                 format_count(strays.records - strays.copied, "record"),
@@ -281,9 +288,23 @@ impl Producers {
         for (name, at_ms) in self.unmoved_writes() {
             topics.entry(name).and_modify(|topic| topic.unmoved_write_ms = Some(at_ms));
         }
-        for tail in tails {
+        let of_failover = BTreeMap::from_iter(link.uncopied_tails().into_iter().map(|it| (it.id, it.tail)));
+        for mut tail in tails {
             let Some(topic) = topics.get_mut(&tail.id.topic) else { continue };
-            let start = match (tail.uncopied, given_up.get(&tail.id)) {
+            let mut given_up = given_up.get(&tail.id).copied();
+            // The watch must not copy the tail of a failover, which has its own count in the evidence.
+            if let (Some(uncopied), Some(failover_tail)) = (&mut tail.uncopied, of_failover.get(&tail.id)) {
+                uncopied.start = failover_tail.end;
+                given_up = given_up.map(|records| records.saturating_sub(failover_tail.uncopied));
+            }
+            // All records from there on are new, although the offset map has their offsets.
+            if let Some(lost_from) = link.mirror.lost_at_return(&tail.id)
+                && link.mirror.recomputed_tail_end(&tail.id).is_none()
+            {
+                tail.uncopied = None;
+                tail.end = lost_from;
+            }
+            let start = match (tail.uncopied, given_up) {
                 (None, _) => tail.end,
                 (Some(_), Some(records)) if tail.has_unknown_copy || !self.copies_direct_writes() => {
                     topic.lost += records;

@@ -17,6 +17,7 @@ mod durability;
 pub(crate) mod early;
 mod end;
 mod evidence;
+pub(crate) mod failover;
 mod forwarded;
 mod history;
 pub mod joint;
@@ -29,6 +30,7 @@ mod redeploy;
 mod remaining_writes;
 mod route;
 mod strays;
+mod tail;
 mod topic_writes;
 mod transactional;
 
@@ -86,6 +88,7 @@ pub struct Producers {
     transaction_alarms: parking_lot::Mutex<Vec<Alarm>>,
     durability_alarms: parking_lot::Mutex<Vec<Alarm>>,
     capacity_alarm: parking_lot::Mutex<Option<Alarm>>,
+    return_alarm: parking_lot::Mutex<Option<Alarm>>,
     dual_writes: parking_lot::Mutex<dual_writes::Findings>,
     kafkajs: parking_lot::Mutex<kafkajs::KnownProducers>,
     forwarded: forwarded::ForwardedOffsets,
@@ -157,6 +160,7 @@ impl Producers {
             transaction_alarms: Default::default(),
             durability_alarms: Default::default(),
             capacity_alarm: Default::default(),
+            return_alarm: Default::default(),
             dual_writes: Default::default(),
             kafkajs: Default::default(),
         }
@@ -276,6 +280,9 @@ impl Producers {
         if self.record().is_moving() {
             self.decide(&begun, &event).await?;
         }
+        if verb == MoveKind::Rollback {
+            self.link.mirror.follow_failover(self.link.failover().as_ref());
+        }
         pass(verb, "ended");
         drop(joint);
         self.lift_denials().await;
@@ -323,6 +330,7 @@ impl Producers {
     async fn prepare_gates(&self, verb: MoveKind, operation: &Operation) -> Result<(), LinkerError> {
         self.link.topic_sync.refresh_for_gates().await;
         self.check_link()?;
+        self.check_tails_copied()?;
         match self.link.topic_sync.check_new_partitions().await {
             Err(error) if verb == MoveKind::Rollback => {
                 operation.step(
@@ -338,6 +346,7 @@ impl Producers {
     /// Rejects a move while the link is paused, because the move would resume the mirror.
     fn check_link(&self) -> Result<(), LinkerError> {
         self.link.halt.check_not_halted()?;
+        self.link.check_not_suspended()?;
         if let Some(changed) = self.link.topic_sync.known_changed_topic() {
             return Err(LinkerError::refused(changed.reason, changed.fix));
         }

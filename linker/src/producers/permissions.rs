@@ -1,10 +1,14 @@
 //! The permissions of the commands that move producers, copy direct writes, and end the write-back.
 
+use std::collections::BTreeSet;
+
 use towpath_acl::Operation;
 use towpath_linker_base::cluster::denied::StopCheck;
 use towpath_linker_base::error::LinkerError;
+use towpath_plans::Side;
 use towpath_plans::gates::{Permission, Risk};
 use towpath_plans::transition::MoveKind;
+use towpath_wire::client::TopicPartition;
 
 use super::{Direct, Producers};
 use crate::link::access::permissions::{CheckedPermission, PermissionCheck, describe_missing};
@@ -40,7 +44,10 @@ impl Producers {
     ///
     /// # Errors
     /// A permission for the copy is missing, or a cluster does not respond.
-    pub(super) async fn copyable_strays(&self) -> Result<u64, LinkerError> {
+    pub(super) async fn copyable_strays(
+        &self,
+        withheld: &BTreeSet<TopicPartition>,
+    ) -> Result<u64, LinkerError> {
         let mirror = &self.link.mirror;
         let missing = PermissionCheck::of(&self.link.plan, mirror).missing_for_records().await?;
         let check = |is_needed: &dyn Fn(&CheckedPermission) -> bool| match describe_missing(
@@ -57,6 +64,10 @@ impl Producers {
             strays => strays?,
         };
         strays.retain(|strays| strays.records > strays.copied);
+        strays.retain(|strays| {
+            strays.side == Side::Target
+                || !withheld.contains(&TopicPartition::new(strays.topic.as_str(), strays.partition))
+        });
         check(&|evaluated| strays.iter().any(|strays| strays.side.other() == evaluated.right.side))?;
         Ok(strays.iter().map(|strays| strays.records - strays.copied).sum())
     }

@@ -66,7 +66,9 @@ impl Producers {
         let now_ms = self.link.env.now_ms();
         let source_ends = ends_of(moved);
         let left = moved.side().other();
-        let last = self.link.mirror.last_direct_writes(left);
+        let mut last = self.link.mirror.last_direct_writes(left);
+        // A tail shows no producer that still writes.
+        last.retain(|it| !self.link.mirror.is_in_tail(&it.id, left, it.end - 1));
         let ends = &mut self.remaining_writes.lock().ends[left];
         for LastDirectWrite { id, end, copied_ms } in last {
             if ends.get(&id).is_none_or(|(known, _)| *known < end) {

@@ -21,7 +21,7 @@ use super::{Direct, PAUSE_MAX};
 use crate::link::Link;
 
 /// End offsets by partition.
-pub(super) type Ends = BTreeMap<TopicPartition, i64>;
+pub(crate) type Ends = BTreeMap<TopicPartition, i64>;
 
 /// The target's timeout for buffering requests exceeds the link's own timeout by this margin.
 const HOLD_MARGIN: Duration = Duration::from_secs(2);

@@ -33,12 +33,16 @@ impl Producers {
         request: &Request,
     ) -> Result<CommandResult<StraysCopyOutcome>, LinkerError> {
         let _held = self.hold()?;
-        let waiting = self.copyable_strays().boxed().await?;
+        self.link.check_not_suspended()?;
+        let waiting = self.copyable_strays(&self.withheld_tails(request)).boxed().await?;
         if let Err(error) = Box::pin(self.check_dual_writes(request)).await {
             return Ok(CommandResult::blocked(&error));
         }
-        let copied =
-            if request.dry_run { 0 } else { self.copy_direct_writes(Some(request.actor.clone())).await? };
+        let mut copied = 0;
+        if !request.dry_run {
+            copied = Box::pin(self.copy_tails(request)).await?;
+            copied += self.copy_direct_writes(Some(request.actor.clone())).await?;
+        }
         Ok(CommandResult::done(StraysCopyOutcome {
             family: self.link.family().to_owned(),
             dry_run: request.dry_run,
@@ -79,7 +83,10 @@ impl Producers {
 
     pub(super) fn may_write(&self) -> bool {
         let link = &self.link;
-        !link.is_paused() && link.journal.check_ownership().is_ok() && !link.mirror.maps.may_have_rival()
+        !link.is_paused()
+            && !link.mirror.is_suspended()
+            && link.journal.check_ownership().is_ok()
+            && !link.mirror.maps.may_have_rival()
     }
 
     pub(super) fn copies_continuously(&self) -> bool {

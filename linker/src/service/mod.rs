@@ -39,6 +39,7 @@ use towpath_linker_mirror::workers::Workers;
 use towpath_plans::alarms::StartTimes;
 use towpath_plans::evidence::{Line, PublicKey};
 use towpath_plans::readiness::history::EXPORT_LAG_MS;
+use towpath_plans::transition::LinkState;
 use towpath_shared_log::CheckedStore;
 
 use self::history::History;
@@ -227,13 +228,25 @@ impl Service {
     }
 
     /// Whether the service owns the journal and every link runs, except those that another service has taken
-    /// over.
+    /// over, and those that lack their source. A load balancer must still route the command for a failover.
     ///
     /// # Errors
     /// The reason why the service is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.journal.check_ownership().map_err(|error| error.to_string())?;
-        match self.starting().into_iter().find(|(name, _)| !self.claims.is_taken_over(name)) {
+        let unreachable = self.reachability.unreachable();
+        let lacks_source = |record: &FamilyRecord| {
+            let plan = &record.linked.plan;
+            let may_fail_over =
+                unreachable.contains_key(&plan.source) && !unreachable.contains_key(&plan.target);
+            record.pending_failover().is_some() || (may_fail_over && record.link.state != LinkState::Created)
+        };
+        let mut starting = self.starting();
+        starting.retain(|name, _| !self.claims.is_taken_over(name));
+        self.journal.with(|recorded| {
+            starting.retain(|name, _| !recorded.families.get(name).is_some_and(lacks_source))
+        });
+        match starting.into_iter().next() {
             Some((name, why)) => Err(format!("family {name} is not running yet: {why}")),
             None => Ok(()),
         }

@@ -1,6 +1,8 @@
 //! The status of the whole service.
 
-use towpath_api::{FamilyStatus, OperationState, Outage, ServiceStatus, TableState, UnderWay};
+use towpath_api::{
+    FamilyStatus, NextStep, OperationState, Outage, ServiceStatus, TableState, UnderWay, Wait,
+};
 use towpath_linker_base::{files, outage};
 use towpath_plans::alarms::Alarm;
 
@@ -46,6 +48,27 @@ pub fn status(service: &Service) -> ServiceStatus {
 }
 
 impl Service {
+    /// The status of a family that has failed over and waits for its source; `None` for any other.
+    pub fn failed_over_family(&self, family: &str, outages: &[Outage]) -> Option<FamilyStatus> {
+        let starting = self.families.start_attempt(family)?;
+        let record = self.record_of(family).ok().filter(|record| record.pending_failover().is_some())?;
+        let source = record.linked.plan.source.clone();
+        let mut status = recorded_family(&self.env, record);
+        status.outages = outages.iter().filter_map(|it| outage::of_family(it.clone(), family)).collect();
+        status.alarm_details = status.outages.iter().map(outage::alarm).collect();
+        status.alarms = status.alarm_details.iter().map(Alarm::to_string).collect();
+        let (reason, fix) = starting.cause_and_fix();
+        let wait = Wait::new(&source, reason, fix);
+        status.next = Some(NextStep {
+            action: format!("hold the groups on {source}, and count the tail"),
+            waiting_for: vec![wait],
+            operation: None,
+            command: format!("towpath status {family} --watch"),
+            advice: None,
+        });
+        Some(status)
+    }
+
     /// The status of a cancelled or completed family; `None` for any other. A completed family has the alarms that
     /// concern its target, and those about forgotten clients. `outages` are those of the whole service.
     pub fn ended_family(&self, family: &str, outages: &[Outage]) -> Option<FamilyStatus> {

@@ -126,7 +126,12 @@ impl WatchCommands {
         }
         strays.retain(|strays| strays.records > 0 || strays.undecided_from.is_some());
         let remaining_ms = u64::try_from(quiet_until_ms(&topics) - watch.env.now_ms()).unwrap_or(0);
-        Ok(StraysSeen { family: watch.family().to_owned(), strays, quiet_remaining_ms: Some(remaining_ms) })
+        Ok(StraysSeen {
+            family: watch.family().to_owned(),
+            strays,
+            recomputed_topics: Vec::new(),
+            quiet_remaining_ms: Some(remaining_ms),
+        })
     }
 
     /// # Errors

@@ -18,7 +18,7 @@ struct Linked<'a> {
     produces: bool,
     /// Nil where the ID is unknown.
     topic_ids: Both<Uuid>,
-    /// The earlier offsets are deleted, or omitted by the plan's `start`.
+    /// The earlier offsets are deleted, omitted by the plan's `start`, or computed again after a failover.
     starts: Both<i64>,
     mapping: Option<&'a OffsetMapping>,
 }
@@ -70,7 +70,10 @@ fn with_linked<T>(mirror: &Mirror, id: &TopicPartition, inspect: impl FnOnce(&Li
         produces,
         topic_ids: Both { source: source_id, target: target_id },
         starts: Both {
-            source: positions.source_log_start.max(replicator.start),
+            source: positions
+                .source_log_start
+                .max(replicator.start)
+                .max(mirror.recomputed_tail_end(id).unwrap_or(0)),
             target: positions.target_log_start,
         },
         mapping,

@@ -16,6 +16,7 @@ use towpath_plans::transition::{
 };
 
 use super::{Supervisor, watch};
+use crate::producers::failover::leave_lost_source;
 use crate::producers::forget;
 
 /// How long the target of a family that does not run may take to drop the routes of its groups.
@@ -103,6 +104,7 @@ impl Supervisor {
         let plan = &record.linked.plan;
         let target = Cluster::connect(&self.config, &plan.target, Side::Target, &self.env).await?;
         Box::pin(self.claims.claim(&record.linked, &target)).await?;
+        Box::pin(leave_lost_source(&target.client, ended)).await?;
         forget(&target.client, ended).await?;
         // The groups still have their routes if they were completed without the source.
         let features = TargetFeatures::of(&target.client).await?;

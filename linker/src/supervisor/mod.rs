@@ -5,6 +5,7 @@ pub(crate) mod activate;
 mod adopt;
 mod alarms;
 mod end;
+mod failover;
 pub(crate) mod hold;
 mod imports;
 pub(crate) mod outages;
@@ -79,7 +80,7 @@ pub(crate) struct Supervisor {
     readers: Readers,
     budgets: Arc<Budgets>,
     shared_clusters: SharedClusters,
-    renewal_clusters: Mutex<Weak<Clusters>>,
+    shared_connections: Mutex<Weak<Clusters>>,
     pub(crate) workers: Workers,
     metrics: Mutex<BTreeMap<String, LinkMetrics>>,
 }
@@ -117,7 +118,7 @@ impl Supervisor {
             overload: Arc::default(),
             budgets,
             shared_clusters: SharedClusters::default(),
-            renewal_clusters: Mutex::default(),
+            shared_connections: Mutex::default(),
             workers: Workers::default(),
             metrics: Mutex::default(),
         })

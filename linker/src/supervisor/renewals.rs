@@ -54,7 +54,7 @@ impl Supervisor {
         // Most families have started by then.
         self.env.sleep(HEARTBEAT).await;
         if let Ok(record) = self.families.record_of(family) {
-            let clusters = self.renewal_clusters();
+            let clusters = self.shared_connections();
             let on_each_side = [Side::Source, Side::Target]
                 .map(|side| self.renew_on(side, &record.linked, &clusters, turns));
             join_all(on_each_side).await;
@@ -120,8 +120,8 @@ impl Supervisor {
     }
 
     /// The connections close when the last family has started.
-    fn renewal_clusters(&self) -> Arc<Clusters> {
-        let mut shared = self.renewal_clusters.lock();
+    pub(super) fn shared_connections(&self) -> Arc<Clusters> {
+        let mut shared = self.shared_connections.lock();
         Weak::upgrade(&shared).unwrap_or_else(|| {
             let clusters = Arc::new(Clusters::new(self.config.clone(), self.env.clone()));
             *shared = Arc::downgrade(&clusters);

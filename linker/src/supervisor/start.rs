@@ -28,6 +28,7 @@ use towpath_wire::client::Urgency;
 use super::hold::TargetGroups;
 use super::{Supervisor, adopt, watch};
 use crate::connectors::Connectors;
+use crate::failover::returned;
 use crate::family::capacity::Resources;
 use crate::family::{Running, Starting};
 use crate::link::access::admission::AdmissionWatch;
@@ -99,13 +100,7 @@ impl Supervisor {
                     tracing::info!(family = name, "the migration has ended");
                     return;
                 }
-                Ok(false) => match self.connect(&record.linked).await {
-                    Ok(clusters) => {
-                        let _turn = turns.write().await;
-                        self.start_on(clusters, &record, creator.clone()).await
-                    }
-                    Err(error) => Err(error),
-                },
+                Ok(false) => Box::pin(self.try_start(record, creator.clone(), turns)).await,
                 Err(error) => Err(error),
             };
             match started {
@@ -116,7 +111,8 @@ impl Supervisor {
                 }
                 Err(error) => {
                     tracing::info!(family = name, %error, "cannot start the link yet; retrying");
-                    let starting = Starting { why: error.to_string(), stop: stop.clone() };
+                    let why = self.reason_to_wait(name, &error);
+                    let starting = Starting { why, stop: stop.clone() };
                     self.families.set_starting(name, starting);
                 }
             }
@@ -128,6 +124,18 @@ impl Supervisor {
         }
     }
 
+    async fn try_start(
+        self: &Arc<Self>,
+        record: FamilyRecord,
+        creator: Arc<TopicCreator>,
+        turns: &RwLock<()>,
+    ) -> Result<Arc<Running>, LinkerError> {
+        let record = Box::pin(self.await_return(record)).await?;
+        let clusters = self.connect(&record.linked).await?;
+        let _turn = turns.write().await;
+        self.start_on(clusters, &record, creator).await
+    }
+
     /// Connects both sides, creates what is missing at the target, and spawns every task of the family. May
     /// be dropped at any time: nothing runs until it returns.
     pub(super) async fn start(
@@ -135,7 +143,7 @@ impl Supervisor {
         record: &FamilyRecord,
         creator: Arc<TopicCreator>,
     ) -> Result<Arc<Running>, LinkerError> {
-        self.start_on(self.connect(&record.linked).await?, record, creator).await
+        self.try_start(record.clone(), creator, &RwLock::new(())).await
     }
 
     async fn connect(&self, linked: &Linked) -> Result<Both<Cluster>, LinkerError> {
@@ -233,6 +241,10 @@ impl Supervisor {
         running.tasks.spawn(async move {
             stopped.run_until_cancelled(watched.producers.watch()).await;
         });
+        let returning = running.clone();
+        running.tasks.spawn(async move {
+            returning.tasks.stop().run_until_cancelled(Box::pin(returned::run(&returning))).await;
+        });
         running.tasks.spawn(super::alarms::run(running.clone(), stop.clone()));
         running.tasks.spawn(watch::run(running.clone(), stop));
         self.watch_topics(running.clone());
@@ -319,6 +331,13 @@ impl Supervisor {
             ),
             None => None,
         };
+        let failover_ms = record.pending_failover().map(|failover| failover.requested_ms);
+        let moved = match moved {
+            Some(moved) if failover_ms.is_some_and(|failover_ms| moved.since_ms >= failover_ms) => Some(
+                Box::pin(self.record_settings_left(moved, Both { source: &source, target: &target })).await?,
+            ),
+            moved => moved,
+        };
         let own_bytes_per_s =
             plan.link.bandwidth_bytes_per_s_max.saturating_add(plan.diff.bytes_per_s(&plan.link, 1));
         let shared = Both {
@@ -358,6 +377,7 @@ impl Supervisor {
             maps,
             direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
         });
+        mirror.follow_failover(record.failover.as_ref());
         if matches!(record.link.state, LinkState::Paused { .. }) {
             mirror.pause().await;
         }

@@ -10,6 +10,7 @@ use super::sign::{PublicKey, Signature};
 use super::table::TableEvent;
 use crate::alarms::Alarm;
 use crate::diff::{DifferenceCounts, DigestKind, OffsetAccount};
+use crate::failover::Failover;
 use crate::gates::Verdict;
 use crate::readiness::Measurement;
 use crate::start::OmittedTopic;
@@ -249,6 +250,8 @@ pub enum Body {
     /// The link has not copied these records, which precede the plan's `start`. Follows the topic's
     /// `TopicLinked`.
     HistoryOmitted(OmittedTopic),
+    /// The state of a failover after its switch, after the return of the source, and after each copy of its tail.
+    Failover(Box<Failover>),
     /// A topic's totals so far.
     KeysReordered(TopicKeyOrder),
     /// The records that a topic of the source has received since the completion, or that the completion has left there.

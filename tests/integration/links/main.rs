@@ -9,6 +9,7 @@ mod distant_move;
 mod doctor;
 mod dual_writes;
 mod evidence_size;
+mod failover;
 mod http_api;
 mod idle_families;
 mod invariants;

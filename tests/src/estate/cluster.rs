@@ -53,6 +53,8 @@ const JOIN_HANDLED_WITHIN: Duration = Duration::from_millis(50);
 pub struct Rules {
     /// Every log ends here at the latest, as after a truncation.
     pub end_max: Option<i64>,
+    /// Each request ends its connection, as at a load balancer without a broker behind it.
+    pub closes_connections: bool,
     /// Batches are acknowledged at this offset.
     pub acknowledges_at: Option<i64>,
     /// Replicas that each partition reports beside its leader.
@@ -174,7 +176,21 @@ pub struct Cluster {
 impl Cluster {
     /// `hides_private_apis`: a link needs that of its target only.
     pub async fn start(data: &Path, hides_private_apis: bool) -> Cluster {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Cluster::start_at(TcpListener::bind("127.0.0.1:0").await.unwrap(), data, hides_private_apis).await
+    }
+
+    /// Stops a source, runs `while_stopped`, and starts it on `data` at the same address, without rules.
+    pub async fn restarted(mut self, data: &Path, while_stopped: impl FnOnce()) -> Cluster {
+        let proxy = self.proxy.take().unwrap();
+        proxy.abort();
+        drop(proxy.await);
+        let listener = TcpListener::bind(self.address).await.unwrap();
+        self.stop().await;
+        while_stopped();
+        Cluster::start_at(listener, data, false).await
+    }
+
+    async fn start_at(listener: TcpListener, data: &Path, hides_private_apis: bool) -> Cluster {
         let address = listener.local_addr().unwrap();
         let advertised = Some((address.ip().to_string(), address.port()));
         let broker = broker(data, BrokerConfig { advertised, ..BrokerConfig::default() }).await;
@@ -251,6 +267,9 @@ impl Hooks for Relay {
         connection: &mut Connection,
     ) -> Result<Next> {
         let (api, version) = (ApiKey::try_from(head.api_key).ok(), head.api_version);
+        if self.rules.lock().closes_connections {
+            return Ok(Next::Close);
+        }
         if let Some(rejection) = self.rejection(&head, request.slice(head.body_start..))? {
             connection.respond(ready(Ok(rejection)));
             return Ok(Next::Continue);

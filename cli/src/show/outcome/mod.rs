@@ -2,6 +2,7 @@
 
 mod complete;
 mod diff;
+mod failover;
 mod lost;
 mod moves;
 mod producers;
@@ -46,6 +47,7 @@ fn details(view: &ReceivedOperation, outcome: &Outcome, colours: bool) -> Vec<St
         Outcome::Diff(report) => diff::text(view, report, colours),
         Outcome::Moves(moved) => moves::text(view, moved, colours),
         Outcome::Producers(moved) => producers::text(view, moved, colours),
+        Outcome::Failover(moved) => failover::text(view, moved, colours),
         Outcome::TargetLost(lost) => lost::text(view, lost, colours),
         Outcome::GroupsCompleted(completed) => complete::groups(view, completed, colours),
         Outcome::FamilyCompleted(_) => complete::family(view),
@@ -167,6 +169,9 @@ fn for_real(view: &ReceivedOperation) -> String {
     let overrides = armed.unwrap_or_default() + &overrides(view);
     let groups: Vec<&str> = match outcome_of(view) {
         Ok(Some(Outcome::TargetLost(_))) => return format!("{command} --target-lost --target-is-stopped"),
+        Ok(Some(Outcome::Failover(it))) if it.is_repeated || it.failover.cause.is_none() => {
+            return format!("towpath status {}", view.family);
+        }
         Ok(Some(Outcome::Producers(_))) => return format!("{command} --producers{overrides}"),
         Ok(Some(Outcome::Moves(moved))) => moved.moves.iter().flatten().map(GroupOutcome::group).collect(),
         Ok(Some(Outcome::GroupsCompleted(completed))) => {

@@ -34,6 +34,7 @@ pub fn notices(outcome: &Outcome) -> Vec<Notice> {
             let gaps = link.unplanned.iter().flat_map(|it| &it.incomplete);
             notices.extend(gaps.map(|gap| caution(gap.cause.clone()).fix(&gap.fix)));
         }
+        Outcome::Failover(moved) => notices.extend(moved.warnings.iter().cloned().map(caution)),
         Outcome::Migration(migration) => notices.extend(migration.warnings.iter().cloned().map(caution)),
         Outcome::TargetLost(lost) => match lost.unwritten.as_ref().map(|unwritten| &unwritten.partitions) {
             Some(Some(partitions)) => notices.extend(partitions.iter().map(|it| {
@@ -181,6 +182,21 @@ fn summary(family: &str, outcome: &Outcome, is_dry_run: bool) -> Option<Card> {
                     .then(|| Table::new(&["Partition", "Difference"]).rows(samples.take(NOTICES_MAX))),
             )
             .with(Links::one("Show each partition", &paths::tab(family, "differences")))
+        }
+        Outcome::Failover(moved) => {
+            let rows = moved.failover.boundaries.iter().map(|it| {
+                vec![
+                    Cell::text(format!("{}-{}", it.topic, it.partition)),
+                    Cell::text(it.source_offset.to_string()),
+                    Cell::text(it.target_offset.to_string()),
+                    Cell::text(
+                        it.missing_offsets()
+                            .map_or("unknown".to_owned(), |it| format!("at least {}", count(it))),
+                    ),
+                ]
+            });
+            let heads = ["Partition", "Boundary on the source", "Boundary on the target", "Missing offsets"];
+            card.with(Table::new(&heads).rows(rows))
         }
         Outcome::TargetLost(lost) => {
             let rows = lost.moves.iter().map(|group| match group {

@@ -5,6 +5,7 @@
 //! fewer fields, and the error would not name the cause.
 
 mod complete;
+mod failover;
 mod link;
 mod moves;
 mod producers;
@@ -20,17 +21,20 @@ use utoipa::ToSchema;
 use crate::{ConnectorsOutcome, MeasuredOutcome, MigrationOutcome, TableOutcome};
 
 pub use complete::*;
+pub use failover::*;
 pub use link::*;
 pub use moves::*;
 pub use producers::*;
 pub use target_lost::*;
 
-/// The result of a command. The first of these fields that is present identifies the variant: `target_lost`,
-/// `producers`, `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`,
+/// The result of a command. The first of these fields that is present identifies the variant: `failover`,
+/// `target_lost`, `producers`, `moves`, `ended`, `plan_hash`, `link`, `groups`, `verdict`, `copied`, `member_id`,
 /// `connectors`, `measurements`, `stages`, `table`, `would`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(untagged)]
 pub enum Outcome {
+    /// `cutover --accept source-lost`.
+    Failover(Box<FailoverOutcome>),
     /// `rollback --target-lost`.
     TargetLost(TargetLostOutcome),
     /// `cutover --producers` and `rollback --producers`.
@@ -67,6 +71,7 @@ pub enum Outcome {
 impl<'de> Deserialize<'de> for Outcome {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Outcome, D::Error> {
         match Value::deserialize(deserializer)? {
+            json if has(&json, "failover") => parse(json).map(Outcome::Failover),
             json if has(&json, "target_lost") => parse(json).map(Outcome::TargetLost),
             json if has(&json, "producers") => parse(json).map(Outcome::Producers),
             json if has(&json, "moves") => parse(json).map(Outcome::Moves),

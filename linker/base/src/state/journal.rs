@@ -219,6 +219,7 @@ impl Journal {
             Entry::Producers(producers) => &producers.family,
             Entry::Connector(connector) => &connector.family,
             Entry::Armed(armed) => &armed.family,
+            Entry::Failover { family, .. } => family,
             Entry::Disarmed { id } | Entry::Migration { id, .. } => {
                 let Some(armed) = before.armed.get(id) else { return };
                 &armed.family

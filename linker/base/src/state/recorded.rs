@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use towpath_api::Request;
 use towpath_plans::alarms::Alarm;
+use towpath_plans::failover::{Failover, FailoverChange};
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_plans::source_watch::{WatchChange, WatchedTopics};
 use towpath_plans::start::Omitted;
 use towpath_plans::topics::identity::LinkedTopic;
 use towpath_plans::transition::{
-    ConnectorMove, GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, Route,
+    ConnectorMove, GroupMove, GroupState, LinkRecord, LinkState, Position, ProducersMove, ProducersState,
+    Route,
 };
 use towpath_plans::{Plan, PlanHash, Side};
 use towpath_wire::private::FamilyTerm;
@@ -80,6 +82,8 @@ pub enum Entry {
     Rehearsed { family: String, group: String },
     /// The watch of a completed family's source. Version 0.6 rejects a journal that has one.
     SourceWatch { family: String, change: WatchChange },
+    /// A step of a move without the source. Version 0.6 rejects a journal that has one.
+    Failover { family: String, change: FailoverChange },
     /// A decision about a table. Versions without tables reject a journal that has one.
     Table { table: String, change: Box<TableChange> },
 }
@@ -179,9 +183,29 @@ pub struct FamilyRecord {
     /// The source's topics from the completion until the watch ends. The watch also keeps the fences of completed groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_watch: Option<WatchedTopics>,
+    /// The latest failover, until the producers are rolled back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<Failover>,
 }
 
 impl FamilyRecord {
+    /// The failover whose source has not returned yet.
+    pub fn pending_failover(&self) -> Option<&Failover> {
+        self.failover.as_ref().filter(|failover| failover.returned_ms.is_none())
+    }
+
+    /// The group's record, which the journal lacks until the group's first move.
+    pub fn group(&self, name: &str) -> GroupMove {
+        let unmoved = || GroupMove::new(self.linked.plan.family.as_str(), name, self.linked.at_ms);
+        self.groups.get(name).cloned().unwrap_or_else(unmoved)
+    }
+
+    /// Whether the entry belongs to a move that a failover has interrupted. That move's command may still be running.
+    fn is_overruled(&self, producers: &ProducersMove) -> bool {
+        self.failover.is_some()
+            && self.producers.as_ref().is_some_and(|known| producers.attempt < known.attempt)
+    }
+
     /// Whether the link is cancelled or completed.
     pub fn is_over(&self) -> bool {
         self.link.state.is_over()
@@ -225,6 +249,7 @@ impl FamilyRecord {
             self.producers = None;
             self.connectors.clear();
             self.source_watch = None;
+            self.failover = None;
         }
         self.groups.retain(|name, _| linked.plan.group(name).is_some());
         self.connectors.retain(|name, _| linked.plan.connectors.contains(name));
@@ -320,6 +345,11 @@ impl Recorded {
     /// Applies the next entry. An entry about a family that was never linked is ignored; the service writes
     /// no such entry.
     pub fn apply(&mut self, entry: &Entry) {
+        if let Entry::Producers(producers) = entry
+            && self.families.get(&producers.family).is_some_and(|family| family.is_overruled(producers))
+        {
+            return;
+        }
         self.track_rollbacks(entry);
         self.track_incidents(entry);
         self.update_index(entry);
@@ -351,6 +381,7 @@ impl Recorded {
                             ended_terms: Vec::new(),
                             earlier_completions: Vec::new(),
                             source_watch: None,
+                            failover: None,
                         };
                         self.families.insert(name, record);
                     }
@@ -391,6 +422,14 @@ impl Recorded {
                 self.change_armed(&producers.family, |armed| armed.observe_producers(producers));
                 if let Some(family) = self.families.get_mut(&producers.family) {
                     family.producers = Some((**producers).clone());
+                    if producers.state == ProducersState::AtSource {
+                        family.failover = None;
+                    }
+                }
+            }
+            Entry::Failover { family, change } => {
+                if let Some(family) = self.families.get_mut(family) {
+                    change.apply_to(&mut family.failover);
                 }
             }
             Entry::Connector(moved) => {

@@ -70,6 +70,9 @@ impl FamilyRecord {
     fn forget_source_log(&mut self, topic: &str) {
         let others = self.linked.omitted.topics().iter().filter(|omitted| omitted.topic != topic);
         self.linked.omitted = Omitted::new(others.cloned().collect());
+        if let Some(failover) = &mut self.failover {
+            failover.boundaries.retain(|boundary| boundary.topic != topic);
+        }
         let Some(producers) = &mut self.producers else { return };
         // One offset stays, because an empty list means that the producers have never switched.
         producers.ends.retain(|end| end.topic != topic || end.partition == 0);

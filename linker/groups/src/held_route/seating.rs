@@ -32,7 +32,7 @@ impl HeldRoute {
         self.group.seats.guard(topics);
     }
 
-    pub(super) fn share(&self) -> Option<i32> {
+    pub(crate) fn share(&self) -> Option<i32> {
         *self.share.lock()
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Bottleneck;
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::diff::OffsetRange;
+use towpath_plans::diff::{OffsetRange, PartitionProgress};
 use towpath_plans::evidence::{PseudonymKind, WorkerIdentity};
 use towpath_plans::model::RecordContents;
 use towpath_wire::client::{DISTANT_ROUND_TRIP, TopicPartition};
@@ -21,6 +21,7 @@ use super::run::{Diff, ROUND_INTERVAL};
 use super::state::{Checkpoint, Partition, SampleOptions};
 use super::tally::Tally;
 use super::topics;
+use crate::failover::partition_of;
 use crate::maps::{Both, SharedOffsetMapping};
 use crate::partition::replicator::Positions;
 
@@ -314,6 +315,7 @@ impl Diff {
         // The source may have given the topic an id since.
         let cached = cached
             .filter(|checkpoint| [topic_ids, (Uuid::nil(), topic_ids.1)].contains(&checkpoint.topic_ids));
+        let cached = cached.filter(|checkpoint| !self.precedes_failover(id, &checkpoint.progress));
         let Some(mirrored) = self.link.mirror.partition(id) else { return Ok(None) };
         let positions = mirrored.replicator.positions();
         let mapping = mirrored.replicator.mapping().map(|mapping| mapping.lock());
@@ -327,6 +329,17 @@ impl Diff {
         let log_start = Both { source, target };
         let tally = Tally::new(log_start, mapping.as_deref());
         Ok(Some(Checkpoint::new(id, topic_ids, tally, self.link.plan.diff.samples_max)))
+    }
+
+    /// Whether the progress includes an open transaction, whose records a failover has since moved into the tail.
+    fn precedes_failover(&self, id: &TopicPartition, progress: &PartitionProgress) -> bool {
+        self.link.journal.with(|recorded| {
+            let family = recorded.families.get(self.link.family());
+            let Some(failover) = family.and_then(|family| family.failover.as_ref()) else { return false };
+            let mut interrupted = failover.boundaries.iter().filter(|it| it.stable_offset < it.target_offset);
+            failover.switched_ms.is_some_and(|switched_ms| progress.at_ms <= switched_ms)
+                && interrupted.any(|it| partition_of(it) == *id && it.stable_offset < progress.through)
+        })
     }
 
     pub(super) fn mapping(&self, id: &TopicPartition) -> Option<SharedOffsetMapping> {

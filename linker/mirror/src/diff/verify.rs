@@ -296,10 +296,12 @@ async fn record_verdict(
 
 /// The partitions and sides with direct writes that only a command copies.
 fn uncopied(diff: &Diff) -> Vec<(TopicPartition, Side)> {
-    if diff.link.mirror.mirrors_both_ways(&diff.link.journal) {
-        return Vec::new();
+    let mirror = &diff.link.mirror;
+    let mut waiting = mirror.strays_waiting();
+    if mirror.mirrors_both_ways(&diff.link.journal) {
+        waiting.retain(|(id, side, offsets)| mirror.is_in_tail(id, *side, offsets.start));
     }
-    diff.link.mirror.strays_waiting().into_iter().map(|(id, side, _)| (id, side)).collect()
+    waiting.into_iter().map(|(id, side, _)| (id, side)).collect()
 }
 
 /// The reasons why the sides may differ although all mapped records are equal.
@@ -307,7 +309,9 @@ pub(super) fn inconclusive_reasons(diff: &Diff) -> Vec<String> {
     let (mirror, family) = (&diff.link.mirror, diff.link.family());
     let direct_writes = uncopied(diff).into_iter().map(|(id, side)| {
         let copy = FixAction::CopyDirectWrites.of(family);
-        let fix = if mirror.is_early_write(side, &diff.link.journal) {
+        let fix = if side == Side::Source && mirror.recomputed_tail_end(&id).is_some() {
+            "none is needed, because an application has computed them again after the failover".to_owned()
+        } else if mirror.is_early_write(side, &diff.link.journal) {
             let cutover = FixAction::CutoverProducers.of(family);
             format!("run `{cutover}`; if the producer does not belong on the target, stop it and run `{copy}` instead")
         } else {

@@ -251,7 +251,8 @@ impl DirectWriteLog<'_> {
     fn needs(&self, kind: RoundKind) -> bool {
         // Such a halt may mean that the direct writes are the records of another link.
         let is_halted = self.replicator.halt_kind() == Some(HaltKind::Other);
-        !is_halted && kind.is_needed(&self.mapping.lock(), self.side)
+        let waits_for_command = matches!(kind, RoundKind::Copy) && self.has_uncopied_tail();
+        !is_halted && !waits_for_command && kind.is_needed(&self.mapping.lock(), self.side)
     }
 
     async fn round(self, kind: RoundKind, permits: Arc<Semaphore>) {

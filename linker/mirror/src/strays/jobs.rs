@@ -33,7 +33,11 @@ pub(crate) struct LogReader<'a> {
 
 impl<'a> LogReader<'a> {
     pub fn in_service(mirror: &Mirror, side: Side, id: &'a TopicPartition) -> LogReader<'a> {
-        LogReader { id, client: mirror.client(side).clone(), context: None }
+        LogReader::of(mirror.client(side), id)
+    }
+
+    pub fn of(client: &Client, id: &'a TopicPartition) -> LogReader<'a> {
+        LogReader { id, client: client.clone(), context: None }
     }
 
     pub fn in_worker(

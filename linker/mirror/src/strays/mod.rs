@@ -219,12 +219,26 @@ impl Mirror {
         Ok(all)
     }
 
-    /// Copies the known direct writes to the other side, in order. Returns the number of copied records.
+    /// Copies the known direct writes to the other side, in order, unless they begin in the tail of a failover.
+    /// Returns the number of copied records.
     ///
     /// # Errors
     /// A cluster or the store fails. A retry continues after the last copied batch.
     pub async fn copy_strays(&self) -> Result<u64, LinkerError> {
         let mut logs = self.logs_with_direct_writes();
+        logs.retain(|log| !log.has_uncopied_tail());
+        self.copy_logs(logs).await
+    }
+
+    /// Copies the tail of a failover, and the direct writes that follow it.
+    ///
+    /// # Errors
+    /// As [`Mirror::copy_strays`].
+    pub async fn copy_tails(&self, ids: &[TopicPartition]) -> Result<u64, LinkerError> {
+        self.copy_logs(ids.iter().filter_map(|id| self.direct_write_log(id, Side::Source)).collect()).await
+    }
+
+    async fn copy_logs(&self, mut logs: Vec<DirectWriteLog<'_>>) -> Result<u64, LinkerError> {
         logs.retain(|log| log.uncopied().is_some());
         if logs.is_empty() {
             return Ok(0);
@@ -253,6 +267,10 @@ impl<'a> DirectWriteLog<'a> {
 
     fn uncopied(&self) -> Option<Range<i64>> {
         self.mapping.lock().strays(self.side)
+    }
+
+    fn has_uncopied_tail(&self) -> bool {
+        self.uncopied().is_some_and(|uncopied| self.mirror.is_in_tail(&self.id, self.side, uncopied.start))
     }
 
     /// The offsets of the uncopied direct writes, up to the last stable offset.

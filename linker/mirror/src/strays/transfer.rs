@@ -103,6 +103,9 @@ impl DirectWriteLog<'_> {
     }
 
     fn selection(&self, offsets: Range<i64>, purpose: ReadPurpose) -> Selection {
+        // The source has acknowledged the forwarded batches of a tail, so their producers have not retried them.
+        let skips_forwarded =
+            self.mirror.features.forwards_producers && !self.mirror.has_failed_over(&self.id);
         let mapping = self.mapping.lock();
         Selection {
             unmapped: mapping.unmapped(self.side, offsets.clone()),
@@ -110,7 +113,7 @@ impl DirectWriteLog<'_> {
             own_producers: mapping.own_producers(self.side).collect(),
             mirror: mapping.author(self.side),
             ignores_earlier_epochs: self.mirror.is_repartition_topic(&self.id.topic),
-            forwarder: self.mirror.features.forwards_producers.then(|| self.mirror.target.cluster_id()),
+            forwarder: skips_forwarded.then(|| self.mirror.target.cluster_id()),
             keeps_offsets: mapping.keeps_offsets(),
             purpose,
         }

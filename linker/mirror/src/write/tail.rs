@@ -286,15 +286,26 @@ impl Mirror {
         offset: i64,
         copy: i64,
     ) -> Result<bool, ClientError> {
-        let Some((original, _)) = self.read_record(id, side, offset).await? else { return Ok(false) };
+        Ok(self.compare_copy(id, side, offset, copy).await? == Some(true))
+    }
+
+    /// As [`Mirror::is_copy`], but `None` if one of the records was removed.
+    pub(crate) async fn compare_copy(
+        &self,
+        id: &TopicPartition,
+        side: Side,
+        offset: i64,
+        copy: i64,
+    ) -> Result<Option<bool>, ClientError> {
+        let Some((original, _)) = self.read_record(id, side, offset).await? else { return Ok(None) };
         let Some((mut copy, timestamp_type)) = self.read_record(id, side.other(), copy).await? else {
-            return Ok(false);
+            return Ok(None);
         };
         copy.offset = original.offset;
         if timestamp_type != TimestampType::CreateTime {
             copy.timestamp_ms = original.timestamp_ms;
         }
-        Ok(copy == original)
+        Ok(Some(copy == original))
     }
 
     async fn read_record(
@@ -360,7 +371,7 @@ impl Job for TailJob {
     }
 }
 
-async fn tail_batches(
+pub(crate) async fn tail_batches(
     reader: &LogReader<'_>,
     offsets: Range<i64>,
     author: Author,

@@ -25,6 +25,7 @@ use super::completed_outcome;
 use super::overrides::override_notes;
 use super::single_disk::single_disk_warning;
 use crate::commands::tables::move_tables;
+use crate::producers::failover::supports_failover;
 use crate::runner::{self, requested};
 use crate::service::Service;
 
@@ -39,7 +40,8 @@ pub(crate) async fn begin(service: &Arc<Service>, family: &str, request: &Reques
     if !is_stated && request.when_ready_ms.is_some() {
         return None;
     }
-    let has_source = has_source(service, &record).await;
+    // A source that is only partly back does not end a failover.
+    let has_source = record.pending_failover().is_none() && has_source(service, &record).await;
     if !is_stated && has_source {
         return None;
     }
@@ -51,7 +53,11 @@ pub(crate) async fn begin(service: &Arc<Service>, family: &str, request: &Reques
             let plan = &record.linked.plan;
             return CommandResult::failed(&LinkerError::refused(
                 format!("{} is reachable, so it is not lost", plan.source),
-                format!("run `towpath complete {}`, which checks both clusters", plan.family),
+                format!(
+                    "run `towpath complete {0}`, which checks both clusters; if {1} does not work, first run `towpath \
+                     cutover {0} --accept source-lost`",
+                    plan.family, plan.source
+                ),
             ));
         }
         let command = SourceLost { service: &service, request: &request, operation: &progress };
@@ -107,13 +113,7 @@ impl SourceLost<'_> {
         if let Err(obstacle) = self.check_accepted(record) {
             return Ok(CommandResult::blocked(&obstacle));
         }
-        let target = Cluster::connect(&service.config, &plan.target, Side::Target, &service.env).await?;
-        if target.id != record.linked.target_cluster_id {
-            return Err(LinkerError::refused(
-                format!("{} is not the cluster that family {family} was linked with", plan.target),
-                "correct its `bootstrap` in the service configuration",
-            ));
-        }
+        let target = service.supervisor.connect_target(&record.linked).await?;
         Box::pin(service.claims.claim(&record.linked, &target)).await?;
         let listed =
             target.client.metadata_all().await.map_err(LinkerError::cluster(Side::Target, "list topics"))?;
@@ -128,8 +128,17 @@ impl SourceLost<'_> {
             "{BECAUSE}: records after the last diff were not compared, and the groups, ACLs and direct writes of {} were not checked",
             plan.source
         )];
+        notes.push(format!(
+            "keep {} switched off: its groups are no longer held, and none of its records is copied",
+            plan.source
+        ));
         notes.extend(unmoved(record));
-        if !have_producers_moved(record) {
+        if let Some(failover) =
+            record.failover.as_ref().filter(|it| it.uncopied_records() > 0 || !it.are_tails_counted())
+        {
+            notes.push(format!("the failover's tail is given up: {}", failover.summary()));
+        }
+        if !have_producers_moved(record) && !supports_failover(&target.client) {
             notes.extend(hanging_transactions(&target, &partitions).await?);
         }
         notes.extend(override_notes(None, &target, &topics).await);
@@ -193,7 +202,11 @@ impl SourceLost<'_> {
             return Err(LinkerError::overridable(
                 Risk::Unmoved,
                 format!("not everything has moved to the target:\n  {}", unmoved.join("\n  ")),
-                format!("restore {source} and move them, or pass --accept unmoved"),
+                format!(
+                    "run `towpath cutover {} --accept source-lost`, which keeps the link for the return of {source}; or \
+                     pass --accept unmoved",
+                    plan.family
+                ),
             ));
         }
         let differences = service.family(&plan.family).map_or(0, |running| running.diff.report().differences);

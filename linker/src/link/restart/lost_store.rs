@@ -279,6 +279,21 @@ async fn records(
     Ok(records)
 }
 
+/// The value of [`ProducersMove::settings_left`] for producers that have moved without a comparison of the configs.
+pub(crate) async fn differing_settings(
+    topics: &[String],
+    clusters: Both<&Cluster>,
+) -> Result<Vec<String>, LinkerError> {
+    let on_source = configs(&clusters.source.client, Side::Source, topics).await?;
+    let mut differing = Vec::new();
+    for (name, on_target) in configs(&clusters.target.client, Side::Target, topics).await? {
+        if let Some(on_source) = on_source.get(&name) {
+            differing.extend(wanted_back(on_source, &on_target).keys().map(|key| setting(&name, key)));
+        }
+    }
+    Ok(differing)
+}
+
 /// Omits the topics that the cluster does not describe.
 async fn configs(
     client: &Client,

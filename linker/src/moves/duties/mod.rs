@@ -7,6 +7,7 @@ mod id_expiry;
 mod jobs;
 mod monitors;
 mod no_members;
+mod output_delay;
 pub mod poll;
 mod recovery;
 mod redeploy;

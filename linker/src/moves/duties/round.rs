@@ -14,6 +14,7 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
 use super::copy_watch::{CopyWatch, OffsetsPoll, offsets_of};
+use super::output_delay::OutputDelay;
 use super::poll::{GroupPoll, Polled};
 use crate::link::topics::linked::BOTH_SIDES;
 use crate::moves::group::LinkedGroup;
@@ -25,6 +26,7 @@ pub struct Rounds<'a> {
     synced: BTreeMap<TopicPartition, (i64, Option<String>)>,
     /// The attempt to which `synced` belongs.
     attempt: u64,
+    output_delay: OutputDelay,
     on_target: Copies,
     on_source: Copies,
     /// Whether the alarm about the sync has a cause that no outage of a cluster explains.
@@ -44,6 +46,7 @@ impl<'a> Rounds<'a> {
             group,
             synced: BTreeMap::new(),
             attempt: 0,
+            output_delay: OutputDelay::default(),
             on_target: Copies::default(),
             on_source: Copies::default(),
             has_lasting_error: false,
@@ -56,7 +59,9 @@ impl<'a> Rounds<'a> {
     }
 
     pub fn may_be_skipped(&self) -> bool {
-        !self.on_source.refresh.has_short_retention() && !self.on_target.refresh.has_short_retention()
+        !self.output_delay.is_waiting()
+            && !self.on_source.refresh.has_short_retention()
+            && !self.on_target.refresh.has_short_retention()
     }
 
     /// Runs one round, and adds the offsets that it has committed to `poll`. The next round retries anything that
@@ -132,6 +137,9 @@ impl<'a> Rounds<'a> {
         group.sync_standby_tasks(record).await?;
         if record.state == GroupState::OnTarget {
             Box::pin(self.keep_copies_on_source(&state, poll)).await?;
+            if record.share.is_none() {
+                self.output_delay = OutputDelay::default();
+            }
         }
         if record.state == GroupState::OnSource
             || (record.state == GroupState::OnTarget && record.share.is_some())
@@ -224,6 +232,7 @@ impl<'a> Rounds<'a> {
         let record = group.record();
         if std::mem::replace(&mut self.attempt, record.attempt) != record.attempt {
             self.forget_synced();
+            self.output_delay = OutputDelay::default();
         }
         read.retain(|id, _| {
             let is_there = record.state == GroupState::OnTarget && record.is_of_target(id.partition);
@@ -242,11 +251,13 @@ impl<'a> Rounds<'a> {
         for id in outdated {
             self.synced.remove(&id);
         }
+        let released = Box::pin(self.output_delay.release(group, read)).await?;
         let mut offsets = Vec::new();
-        for at in to_positions(&read) {
+        for at in to_positions(&released) {
             let id = TopicPartition::new(at.topic.as_str(), at.partition);
             let there = group.topics.translate_for_sync(Side::Source, &id, at.offset);
-            let Some(offset) = group.findings.counterpart(&id, there) else { continue };
+            let there = group.findings.counterpart(&id, there);
+            let Some(offset) = there.or_else(|| mirrored_end_before(group, &id, at.offset)) else { continue };
             let metadata = group.topics.metadata_for_sync(Side::Source, &at, offset);
             let value = (offset, metadata.clone());
             if self.synced.get(&id) != Some(&value) {
@@ -268,4 +279,11 @@ impl<'a> Rounds<'a> {
         }
         Ok(Some(synced))
     }
+}
+
+/// The target's end offset, if the group is ahead of a lagging mirror. An older copy would make a failover redeliver
+/// all records since the lag began.
+fn mirrored_end_before(group: &LinkedGroup, id: &TopicPartition, committed: i64) -> Option<i64> {
+    let end = group.topics.placed(id)?.replicator.positions().mirrored_to(Side::Source);
+    if end < committed { group.topics.translate(Side::Source, id, end).ok() } else { None }
 }

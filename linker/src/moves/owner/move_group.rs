@@ -10,7 +10,9 @@ use towpath_linker_groups::holder::Holder;
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::{Event, GroupMove, GroupState, MoveKind, transition};
 
+use crate::link::failover::recomputed_tail_error;
 use crate::moves::group::LinkedGroup;
+use crate::moves::group::owning_links::OwningLink;
 use crate::moves::run::Run;
 use crate::moves::run::pause::Load;
 use crate::moves::steps::executor::Executor;
@@ -53,6 +55,11 @@ impl LinkedGroup {
                 result: MoveResult::NothingToDo,
                 state: record.state,
             }));
+        }
+        if verb == MoveKind::Rollback
+            && let Err(error) = self.check_failback()
+        {
+            return CommandResult::failed(&error);
         }
         let mut run = self.run().by(&request.actor).watched_by(operation);
         let begin = Event::Begin {
@@ -100,6 +107,22 @@ impl LinkedGroup {
             group.stop = StopMode::Fence;
         }
         self.dry_run_result(verb, &group, record.share, &report)
+    }
+
+    /// Blocks the rollback of a failed-over group while the source lacks its records, or has its state twice.
+    fn check_failback(&self) -> Result<(), LinkerError> {
+        for OwningLink { link, .. } in self.topics.owning_links() {
+            if link.family() == self.link.family()
+                || self.link.plan.uses.iter().any(|topic| link.plan.mirrors(topic))
+            {
+                link.check_not_suspended()?;
+            }
+            let tails = link.uncopied_tails();
+            if let Some(own) = tails.iter().find(|it| it.tail.recomputed_by.as_deref() == Some(self.name())) {
+                return Err(recomputed_tail_error(link.family(), self.name(), &own.id.topic));
+            }
+        }
+        Ok(())
     }
 
     /// Validates `--partitions`. Returns `None` if the number covers all partitions.

@@ -46,6 +46,9 @@ impl SourceSide {
         run: &mut Run,
         record: &GroupMove,
     ) -> Result<(Event, Option<FenceExpiry>), LinkerError> {
+        if let Some(failed_over) = self.pending_failover() {
+            return Ok((Box::pin(self.hold_after_failover(run, record, &failed_over)).await?, None));
+        }
         let why = match &record.fence {
             Some(hold) => match self.heartbeat(hold).await? {
                 Membership::Present => return Ok((Event::FenceAdopted { hold: hold.clone() }, None)),

@@ -7,6 +7,7 @@
 pub mod alone;
 mod commits;
 mod copies;
+mod failover;
 mod fence_expiry;
 mod rollback_window;
 mod seating;

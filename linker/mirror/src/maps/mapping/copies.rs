@@ -262,6 +262,13 @@ impl OffsetMapping {
         self.notes.sides[side].copies.deleted.clone()
     }
 
+    /// The end of the latest [`OffsetMapping::deleted_writes`], acknowledged or not.
+    pub fn deleted_to(&self, side: Side) -> Option<i64> {
+        self.deleted_writes(side)
+            .map(|deleted| deleted.end)
+            .max(self.notes.sides[side].copies.acknowledged_to)
+    }
+
     /// Ends [`OffsetMapping::deleted_writes`] and [`OffsetMapping::abandoned_copy`].
     pub fn acknowledge_lost_writes(&mut self, side: Side) {
         let copies = &mut self.notes.sides[side].copies;

@@ -384,6 +384,12 @@ impl OffsetMapping {
         self.pair(end - self.end().source);
     }
 
+    /// Extends the map by a batch that only the target has aborted. On the source, it is a direct write.
+    pub fn keep_only_on_source(&mut self, offsets: Range<i64>) {
+        self.record_direct_writes(Side::Source, offsets.end);
+        self.skip(Side::Target, offsets);
+    }
+
     /// Records that these offsets of `side` contain nothing to mirror.
     pub fn skip(&mut self, side: Side, offsets: Range<i64>) {
         let mut new = offsets.start.max(self.end()[side])..offsets.end;

@@ -1,0 +1,495 @@
+//! A family leaves a source that has failed, and gets its tail when the source returns.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rdkafka::producer::{FutureProducer, FutureRecord};
+use serde_json::json;
+use towpath_api::outcome::FailoverOutcome;
+use towpath_api::{OperationView, Outcome, Request, exit};
+use towpath_linker::producers::Direct;
+use towpath_linker::service::Service;
+use towpath_linker::status;
+use towpath_plans::Side;
+use towpath_plans::alarms::AlarmKind;
+use towpath_plans::failover::Failover;
+use towpath_plans::gates::Risk;
+use towpath_plans::source_watch::WatchedPartition;
+use towpath_plans::transition::MoveKind;
+use towpath_tests::estate::cluster::Cluster;
+use towpath_tests::estate::{
+    FAMILY, GROUP, LIMIT, TOPIC, assert_done, commit_offset, open_service, partition, request, serve_in,
+    service_config, topic,
+};
+use towpath_tests::mirroring::produce;
+use towpath_tests::transactional::{Producer, Protocol};
+use towpath_tests::wait;
+use towpath_wire::client::admin::{
+    NewTopic, OffsetSpec, create_topic, delete_topics, list_offset, offset_fetch_all, read_batches,
+};
+use towpath_wire::client::{Client, TopicPartition};
+use towpath_wire::private::{GroupOp, LinkGroupRequest};
+
+use super::kafka_target::member::Member;
+
+const OUTPUT: &str = "totals";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    Bundled,
+    Kafka,
+}
+
+struct Sites {
+    source: Cluster,
+    target: Cluster,
+    kind: Target,
+    service: Arc<Service>,
+    folder: tempfile::TempDir,
+}
+
+impl Sites {
+    /// The link has mirrored 100 records, and has synced the offset 40 of each group.
+    async fn start(kind: Target, groups: &[&str]) -> Sites {
+        let folder = tempfile::tempdir().unwrap();
+        let source = Cluster::start(&folder.path().join("source"), false).await;
+        let data = folder.path().join("target");
+        let target = match kind {
+            Target::Bundled => Cluster::without_proxy(&data, source.forwarding_config()).await,
+            Target::Kafka => Cluster::start(&data, true).await,
+        };
+        let clusters =
+            json!({ "legacy": { "bootstrap": source.address }, "new": { "bootstrap": target.address } });
+        let service = serve_in(folder.path(), &service_config(folder.path(), clusters, 1_000)).await;
+        create_topic(&source.client, topic(&[])).await.unwrap();
+        create_topic(&source.client, NewTopic::new(OUTPUT, 1)).await.unwrap();
+        produce(&source.client, &partition(), 100).await.unwrap();
+        let plan = format!(
+            "family: {FAMILY}\nsource: legacy\ntarget: new\ntopics: [{TOPIC}, {OUTPUT}]\ngroups: [{}]\n\
+             link: {{ sync_interval: 200ms }}\ngates: {{ lag_max: 10m, uncompared_max: 10m }}\n",
+            groups.join(", ")
+        );
+        assert_done(&service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+        assert_done(&service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
+        let sites = Sites { source, target, kind, service, folder };
+        for group in sites.service.family(FAMILY).unwrap().movers.keys() {
+            sites.commit_and_sync(group, 40, 40).await;
+        }
+        sites
+    }
+
+    async fn commit_and_sync(&self, group: &str, committed: i64, synced: i64) {
+        commit_offset(&self.source.client, group, TOPIC, committed).await;
+        let is_synced = async || Ok((self.offset_on_target(group).await == Some(synced)).then_some(()));
+        wait::until("the offset to be synced", LIMIT, is_synced).await.unwrap();
+    }
+
+    async fn offset_on_target(&self, group: &str) -> Option<i64> {
+        if self.kind == Target::Kafka {
+            let committed = offset_fetch_all(&self.target.client, group, false).await.unwrap();
+            return committed.get(&partition()).map(|at| at.offset);
+        }
+        let request = LinkGroupRequest { link: FAMILY.into(), group: group.into(), op: GroupOp::Describe };
+        let state = self.target.client.link_group(&request).await.unwrap().state.unwrap();
+        state.offsets.iter().find(|at| at.topic == TOPIC).map(|at| at.offset)
+    }
+
+    async fn stall_mirror(&self) {
+        assert_done(&self.service.pause(FAMILY, &request()).await.unwrap().ended().await);
+    }
+
+    fn lose_source(&self) {
+        self.source.rules.lock().closes_connections = true;
+    }
+
+    async fn try_fail_over(&self, request: Request) -> OperationView {
+        let request = request.allowing(Risk::SourceLost);
+        self.service.move_groups(MoveKind::Cutover, FAMILY, None, &request).await.unwrap().ended().await
+    }
+
+    async fn fail_over(&self, request: Request) -> FailoverOutcome {
+        let ended = self.try_fail_over(request).await;
+        assert_done(&ended);
+        let Some(Outcome::Failover(outcome)) = ended.outcome else { panic!("{ended:#?}") };
+        *outcome
+    }
+
+    /// Returns when the tails are counted, and the mirror runs.
+    async fn return_source(&self) -> Failover {
+        self.source.rules.lock().closes_connections = false;
+        let returned = wait::until("the source's return", LIMIT, async || {
+            let Ok(running) = self.service.family(FAMILY) else { return Ok(None) };
+            Ok(if running.link.mirror.is_suspended() { None } else { status::family(&running).failover })
+        });
+        let failover = returned.await.unwrap();
+        if self.service.family(FAMILY).unwrap().link.is_paused() {
+            assert_done(&self.service.resume(FAMILY, Vec::new(), &request()).await.unwrap().ended().await);
+        }
+        failover
+    }
+
+    async fn copy_strays(&self, request: &Request) -> u64 {
+        let ended = self.service.copy_strays(FAMILY, request).await.unwrap().ended().await;
+        let Some(Outcome::StraysCopy(outcome)) = &ended.outcome else { panic!("{ended:#?}") };
+        outcome.copied
+    }
+
+    async fn roll_back_producers(&self) -> OperationView {
+        let request = request();
+        let begun = self.service.move_producers(MoveKind::Rollback, FAMILY, Direct::default(), &request);
+        begun.await.unwrap().ended().await
+    }
+
+    async fn roll_back_group(&self) -> OperationView {
+        let request = Request { accept_outage: true, ..request() };
+        self.service
+            .move_groups(MoveKind::Rollback, FAMILY, Some(GROUP), &request)
+            .await
+            .unwrap()
+            .ended()
+            .await
+    }
+
+    /// Waits until both clusters have each of `count` records once.
+    async fn await_same_records(&self, count: usize) {
+        let on_source = wait::until("the write-back", LIMIT, async || {
+            let on_source = values(&self.source.client, &partition()).await;
+            Ok((on_source.len() >= count).then_some(on_source))
+        });
+        let mut on_source = on_source.await.unwrap();
+        assert_eq!(on_source, values(&self.target.client, &partition()).await);
+        on_source.dedup();
+        assert_eq!(on_source.len(), count);
+    }
+
+    async fn restarted(self) -> Sites {
+        let Sites { source, target, kind, service, folder } = self;
+        service.close().await;
+        drop(service);
+        let service =
+            open_service(&std::fs::read_to_string(folder.path().join("service.yaml")).unwrap()).await;
+        Sites { source, target, kind, service, folder }
+    }
+
+    async fn stop(self) {
+        self.service.close().await;
+        self.target.stop().await;
+        self.source.stop().await;
+    }
+}
+
+/// The committed values, sorted.
+async fn values(client: &Client, id: &TopicPartition) -> Vec<Bytes> {
+    let mut remaining = 0..list_offset(client, id, OffsetSpec::ReadCommittedLatest).await.unwrap().offset;
+    let mut values = Vec::new();
+    while let Some(read) = read_batches(client, id, remaining.clone(), true).await.unwrap() {
+        remaining.start = read.next_offset();
+        for batch in read.into_committed() {
+            values.extend(batch.records(1 << 20).unwrap().filter_map(|record| record.unwrap().value));
+        }
+    }
+    values.sort();
+    values
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+fn problem(ended: &OperationView) -> &str {
+    assert_ne!(ended.exit_code, Some(exit::DONE), "{ended:#?}");
+    ended.problem.as_deref().unwrap()
+}
+
+async fn assert_the_tail_returns(kind: Target) {
+    let sites = Sites::start(kind, &[GROUP]).await;
+    sites.stall_mirror().await;
+    produce(&sites.source.client, &partition(), 50).await.unwrap();
+    sites.commit_and_sync(GROUP, 150, 100).await;
+    assert!(problem(&sites.try_fail_over(request()).await).contains("so it is not lost"));
+    let planned = sites.fail_over(Request { dry_run: true, ..request() }).await.failover;
+    let views =
+        |failover: &Failover| failover.boundaries.iter().find(|it| it.topic == TOPIC).unwrap().clone();
+    assert_eq!((views(&planned).missing_offsets(), planned.groups[0].repeated_offsets), (Some(50), Some(50)));
+
+    let member = Member::join(&sites.target, "standby", "range", &[TOPIC]).await;
+    sites.lose_source();
+    let decided = sites.fail_over(request()).await.failover;
+    assert_eq!((views(&decided).source_offset, views(&decided).tail), (100, None));
+    assert!(sites.fail_over(request()).await.is_repeated);
+    assert_eq!(produce(&sites.target.client, &partition(), 80).await.unwrap(), 100);
+    member.await_delivered(80).await;
+    let sites = sites.restarted().await;
+    assert_eq!(sites.service.ready(), Ok(()));
+
+    let returned = sites.return_source().await;
+    assert_eq!((returned.uncopied_records(), returned.repeated_offsets()), (50, 50));
+    assert!(returned.are_tails_counted() && returned.groups[0].is_held);
+    let is_written_back =
+        async || Ok((values(&sites.source.client, &partition()).await.len() == 230).then_some(()));
+    wait::until("the write-back", LIMIT, is_written_back).await.unwrap();
+    assert!(problem(&sites.roll_back_producers().await).contains("towpath strays copy"));
+    assert_eq!(values(&sites.target.client, &partition()).await.len(), 180);
+    let alarms = status::family(&sites.service.family(FAMILY).unwrap()).alarm_details;
+    assert!(alarms.iter().any(|alarm| alarm.cause.contains("tail of 50 records")), "{alarms:#?}");
+    assert!(alarms.iter().all(|alarm| alarm.kind != AlarmKind::HoldExpired), "{alarms:#?}");
+
+    assert_eq!(sites.copy_strays(&request()).await, 50);
+    assert_eq!(sites.copy_strays(&request()).await, 0);
+    sites.await_same_records(230).await;
+    member.await_delivered(130).await;
+    assert_eq!(member.stop().await, Vec::from_iter(100..230));
+    assert_done(&sites.roll_back_producers().await);
+    assert_done(&sites.roll_back_group().await);
+    assert_eq!(produce(&sites.source.client, &partition(), 5).await.unwrap(), 230);
+    assert_done(&sites.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
+    sites.await_same_records(235).await;
+
+    let evidence = sites.service.family(FAMILY).unwrap().link.ledger.bundle().await.unwrap();
+    let states = Vec::from_iter(evidence.lines().filter(|line| line.contains(r#""failover":{"#)));
+    assert_eq!(states.len(), 3, "{states:#?}");
+    assert!(states[0].contains(r#""tail":null"#) && states[2].contains(r#""records":50,"uncopied":0"#));
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tail_returns_after_a_failover_to_the_bundled_broker() {
+    assert_the_tail_returns(Target::Bundled).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tail_returns_after_a_failover_to_a_kafka_cluster() {
+    assert_the_tail_returns(Target::Kafka).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_that_starts_without_the_source_fails_over_from_an_outdated_offset_map() {
+    let sites = Sites::start(Target::Kafka, &[GROUP]).await;
+    produce(&sites.source.client, &partition(), 20).await.unwrap();
+    let is_mirrored =
+        async || Ok((values(&sites.target.client, &partition()).await.len() == 120).then_some(()));
+    wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    sites.service.close().await;
+    produce(&sites.source.client, &partition(), 7).await.unwrap();
+    sites.lose_source();
+    let sites = sites.restarted().await;
+    sites.fail_over(request()).await;
+    produce(&sites.target.client, &partition(), 3).await.unwrap();
+    assert_eq!(sites.return_source().await.uncopied_records(), 7);
+    assert_eq!(sites.copy_strays(&request()).await, 7);
+    sites.await_same_records(130).await;
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_serves_only_its_groups_fails_over_at_their_current_offsets() {
+    let sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    sites.service.close().await;
+    commit_offset(&sites.source.client, GROUP, TOPIC, 90).await;
+    sites.source.rules.lock().hides_offsets = true;
+    let sites = sites.restarted().await;
+    let failover = sites.fail_over(request()).await.failover;
+    assert!(failover.cause.unwrap().contains("the end offset of totals-0 is not available"));
+    assert_eq!(failover.groups[0].repeated_offsets, Some(0));
+    assert_eq!(sites.offset_on_target(GROUP).await, Some(90));
+    assert!(sites.service.journal().with(|it| it.families[FAMILY].groups[GROUP].fence.is_some()));
+    sites.source.rules.lock().hides_offsets = false;
+    assert_eq!(sites.return_source().await.uncopied_records(), 0);
+    assert_done(&sites.roll_back_producers().await);
+    sites.stop().await;
+}
+
+/// Sends a record that the source acknowledges and the mirror does not copy. Returns a function that sends another.
+async fn forward_into_the_tail(sites: &Sites) -> impl AsyncFn(&str) -> i64 + use<> {
+    let producer: FutureProducer = rdkafka::ClientConfig::new()
+        .set("bootstrap.servers", sites.target.address.to_string())
+        .set("enable.idempotence", "true")
+        .create()
+        .unwrap();
+    let send = async move |value: &str| {
+        producer.send(FutureRecord::<(), _>::to(TOPIC).payload(value), LIMIT).await.unwrap().offset
+    };
+    assert_eq!(send("mirrored").await, 100);
+    let is_mirrored =
+        async || Ok((values(&sites.target.client, &partition()).await.len() == 101).then_some(()));
+    wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    sites.stall_mirror().await;
+    assert_eq!(send("tail").await, 101);
+    sites.lose_source();
+    send
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idempotent_producer_continues_after_a_completion_without_the_source() {
+    let sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    let send = forward_into_the_tail(&sites).await;
+    sites.source.stop().await;
+    let accepted = request().allowing(Risk::SourceLost).allowing(Risk::Unmoved);
+    assert_done(&sites.service.complete_family(FAMILY, &accepted).await.unwrap().ended().await);
+    assert_eq!(send("first").await, 101);
+    assert_eq!(send("second").await, 102);
+    sites.service.close().await;
+    sites.target.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_record_in_the_tail_is_copied_and_its_producer_continues() {
+    let sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    let send = forward_into_the_tail(&sites).await;
+    sites.fail_over(request()).await;
+    assert_eq!(send("failed over").await, 101);
+    assert_eq!(sites.return_source().await.uncopied_records(), 1);
+    assert_eq!(sites.copy_strays(&request()).await, 1);
+    sites.await_same_records(103).await;
+    assert_done(&sites.roll_back_producers().await);
+    assert_eq!(send("failed back").await, 103);
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_only_the_source_has_committed_belongs_to_the_tail() {
+    let sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    let mut producer = Producer::new(&sites.source.client, "orders", Protocol::V1, Duration::from_secs(600));
+    producer.init().await.unwrap();
+    let records = vec![(Bytes::from("key"), Bytes::from("in a transaction"))];
+    producer.send(&BTreeMap::from([(partition(), records)])).await.unwrap();
+    produce(&sites.source.client, &partition(), 2).await.unwrap();
+    let replicator =
+        sites.service.family(FAMILY).unwrap().link.mirror.partition(&partition()).unwrap().replicator;
+    let is_mirrored = async || Ok((replicator.positions().mirrored_to(Side::Source) == 103).then_some(()));
+    wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    let diff = sites.service.family(FAMILY).unwrap().diff.clone();
+    let is_compared = async || Ok(diff.report().partitions.iter().any(|it| it.through == 103).then_some(()));
+    wait::until("the diff to pass the open transaction", LIMIT, is_compared).await.unwrap();
+    drop(diff);
+    sites.stall_mirror().await;
+    producer.commit().await.unwrap();
+    sites.lose_source();
+    sites.fail_over(request()).await;
+    produce(&sites.target.client, &partition(), 4).await.unwrap();
+    assert_eq!(values(&sites.target.client, &partition()).await.len(), 106);
+    assert_eq!(sites.return_source().await.uncopied_records(), 1);
+    assert_eq!(sites.copy_strays(&request()).await, 1);
+    sites.await_same_records(107).await;
+    assert_done(&sites.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
+    assert_done(&sites.roll_back_producers().await);
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_application_resumes_before_its_unmirrored_output_which_is_never_copied() {
+    let application = format!("{{ name: {GROUP}, writes: [{OUTPUT}], transactional_ids: [ranker-1] }}");
+    let sites = Sites::start(Target::Bundled, &[&application, "clock"]).await;
+    let output = TopicPartition::new(OUTPUT, 0);
+    sites.stall_mirror().await;
+    produce(&sites.source.client, &output, 20).await.unwrap();
+    commit_offset(&sites.source.client, GROUP, TOPIC, 60).await;
+    for offset in [41, 42, 43] {
+        sites.commit_and_sync("clock", offset, offset).await;
+    }
+    sites.lose_source();
+    assert!(problem(&sites.try_fail_over(request()).await).contains("--accept exactly-once"));
+    let outcome = sites.fail_over(request().allowing(Risk::ExactlyOnce)).await;
+    assert!(outcome.warnings[0].contains("may count up to 60 records again"), "{outcome:#?}");
+    assert_eq!(sites.offset_on_target(GROUP).await, Some(40));
+
+    let returned = sites.return_source().await;
+    assert!(returned.summary().contains("20 computed again"), "{}", returned.summary());
+    assert_eq!(sites.copy_strays(&request()).await, 0);
+    for blocked in [sites.roll_back_group().await, sites.roll_back_producers().await] {
+        assert!(problem(&blocked).contains("has computed again"), "{blocked:#?}");
+    }
+    assert_eq!(sites.copy_strays(&request().allowing(Risk::DualWrites)).await, 20);
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_has_reassigned_mirrored_offsets_halts_and_its_new_records_are_copied() {
+    let mut sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    let data = sites.folder.path().join("source");
+    let earlier = sites.folder.path().join("earlier");
+    sites.source = sites.source.restarted(&data, || copy_folder(&data, &earlier)).await;
+    produce(&sites.source.client, &partition(), 10).await.unwrap();
+    let is_mirrored =
+        async || Ok((values(&sites.target.client, &partition()).await.len() == 110).then_some(()));
+    wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    sites.lose_source();
+    sites.fail_over(request()).await;
+    sites.service.close().await;
+
+    sites.source = sites.source.restarted(&earlier, || ()).await;
+    produce(&sites.source.client, &partition(), 15).await.unwrap();
+    let sites = sites.restarted().await;
+    assert!(!sites.return_source().await.are_tails_counted());
+    let status = status::family(&sites.service.family(FAMILY).unwrap());
+    let halt =
+        status.topics.iter().find(|it| it.name == TOPIC).unwrap().partitions[0].halted.clone().unwrap();
+    assert!(
+        halt.reason.contains("offsets 100 to 109 are lost") && halt.fix.contains("--accept diff"),
+        "{halt:?}"
+    );
+    assert_eq!(sites.copy_strays(&request()).await, 0);
+    let accepted = request().allowing(Risk::Diff).allowing(Risk::MembersReady);
+    assert_done(&sites.service.complete_family(FAMILY, &accepted).await.unwrap().ended().await);
+    let is_copied =
+        async || Ok((values(&sites.target.client, &partition()).await.len() == 125).then_some(()));
+    wait::until("the new records", LIMIT, is_copied).await.unwrap();
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_completion_on_a_kafka_target_does_not_hand_a_recomputed_tail_to_the_watch() {
+    let application = format!("{{ name: {GROUP}, writes: [{OUTPUT}], transactional_ids: [ranker-1] }}");
+    let sites = Sites::start(Target::Kafka, &[&application]).await;
+    sites.stall_mirror().await;
+    produce(&sites.source.client, &TopicPartition::new(OUTPUT, 0), 20).await.unwrap();
+    produce(&sites.source.client, &partition(), 5).await.unwrap();
+    sites.lose_source();
+    sites.fail_over(request().allowing(Risk::ExactlyOnce)).await;
+    sites.return_source().await;
+    let accepted = request().allowing(Risk::Strays).allowing(Risk::MembersReady);
+    let blocked = sites.service.complete_family(FAMILY, &accepted).await.unwrap().ended().await;
+    assert!(problem(&blocked).contains("towpath strays copy"), "{blocked:#?}");
+    assert_eq!(sites.copy_strays(&request()).await, 5);
+    assert_done(&sites.service.complete_family(FAMILY, &accepted).await.unwrap().ended().await);
+    let watch = sites.service.journal().with(|it| it.families[FAMILY].source_watch.clone()).unwrap();
+    assert_eq!(watch[OUTPUT].partitions, [WatchedPartition::at(20)]);
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_loss_of_the_source_has_a_tail_of_its_own() {
+    let sites = Sites::start(Target::Kafka, &[GROUP]).await;
+    let mut expected = 100;
+    for tail in [5, 7] {
+        sites.stall_mirror().await;
+        produce(&sites.source.client, &partition(), tail).await.unwrap();
+        sites.lose_source();
+        assert!(sites.fail_over(request()).await.failover.summary().contains("unknown"));
+        produce(&sites.target.client, &partition(), 3).await.unwrap();
+        assert_eq!(sites.return_source().await.uncopied_records(), tail as u64);
+        assert_eq!(sites.copy_strays(&request()).await, tail as u64);
+        expected += tail + 3;
+        sites.await_same_records(expected).await;
+    }
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_the_returned_source_lacks_does_not_withhold_the_other_tails() {
+    let sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    sites.stall_mirror().await;
+    produce(&sites.source.client, &partition(), 5).await.unwrap();
+    sites.service.close().await;
+    assert!(delete_topics(&sites.source.client, &[OUTPUT]).await.unwrap().values().all(Result::is_ok));
+    sites.lose_source();
+    let sites = sites.restarted().await;
+    sites.fail_over(request()).await;
+    assert!(!sites.return_source().await.are_tails_counted());
+    assert_eq!(sites.copy_strays(&request()).await, 5);
+    sites.stop().await;
+}
