@@ -31,6 +31,8 @@ pub enum Command {
     Move { verb: MoveKind, group: &'static str, partitions: Option<i32> },
     MoveProducers(MoveKind),
     RollbackWithoutTarget,
+    FailOver,
+    CopyStrays,
     Migrate,
     MigrateUntil(Until),
     Pause,
@@ -70,6 +72,11 @@ impl Command {
                 service.move_producers(verb, family, Direct { accept, ..Direct::default() }, &request).await
             }
             Command::RollbackWithoutTarget => service.leave_lost_target(family, None, true, &request).await,
+            Command::FailOver => {
+                let request = request.allowing(Risk::SourceLost).allowing(Risk::ExactlyOnce);
+                service.move_groups(MoveKind::Cutover, family, None, &request).await
+            }
+            Command::CopyStrays => service.copy_strays(family, &request).await,
             Command::Migrate => service.migrate(family, &MigrateBody::default(), &request).await,
             Command::MigrateUntil(until) => {
                 let body = MigrateBody { until: Some(until), ..MigrateBody::default() };

@@ -158,6 +158,14 @@ impl Deployments {
         }
     }
 
+    /// The fate of the records in flight stays unknown, and a transaction stays open.
+    pub fn kill_producer(&mut self) {
+        if let Some((side, instance)) = self.producer.take() {
+            note(format_args!("the producer on the {side} is killed"));
+            instance.task.abort();
+        }
+    }
+
     pub async fn stop_producer(&mut self) {
         if let Some((_, instance)) = self.producer.take() {
             instance.stop().await;

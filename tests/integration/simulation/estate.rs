@@ -106,7 +106,7 @@ fn ends_with_fixes() -> bool {
     if agenda::is_active() || is_named(&Ending::Fixes) || Mishap::named().is_some() {
         return true;
     }
-    if is_named(&Ending::Commands) || is_named(&Ending::Migrate) {
+    if is_named(&Ending::Commands) || is_named(&Ending::Migrate) || crate::failover::is_selected() {
         return false;
     }
     choose_for_ending(&[true, false, false, false, false, false])

@@ -119,6 +119,13 @@ pub fn arm(fault: Fault, subject: &str, failpoints: u64) {
     TRAPS.lock().push(Trap { fault, cluster, duration_ms, point, points_to_pass, subject: subject.into() });
 }
 
+/// The service crashes when it reaches the last of `points_to_pass` points of this kind.
+pub fn arm_crash(subject: &str, point: Point, points_to_pass: u64, duration_ms: u64) {
+    let fault = Fault::CrashService;
+    let cluster = Host::Source;
+    TRAPS.lock().push(Trap { fault, cluster, duration_ms, point, points_to_pass, subject: subject.into() });
+}
+
 /// Calls `strike` once, with the host of the active service, when that service reaches `point`.
 pub fn plant(point: &'static str, strike: fn(Host)) {
     *PLANTED.lock() = Some(Planted { point, strike });

@@ -23,6 +23,8 @@ pub type TenureId = usize;
 pub struct Ledger {
     pub records: Vec<Record>,
     pub tenures: Vec<Tenure>,
+    /// The records that their producer has sent again, because it had no acknowledgement.
+    pub retried: BTreeSet<RecordId>,
     delivered: BTreeSet<(&'static str, RecordId)>,
     /// By group and partition.
     last_fetches: BTreeMap<(&'static str, i32), Fetch>,
@@ -154,7 +156,10 @@ impl Ledger {
             (it.partition, it.stream, it.fate) == (partition, record.stream, Fate::Acknowledged)
                 && it.topic == record.topic
         };
-        if let Some(previous) = self.records[..id].iter().rposition(precedes) {
+        // The tail of a failover arrives after newer records.
+        if !crate::failover::is_selected()
+            && let Some(previous) = self.records[..id].iter().rposition(precedes)
+        {
             assert!(
                 self.delivered.contains(&(group, previous)),
                 "{group} skipped record {previous} of partition {partition} on the {side}"

@@ -24,6 +24,7 @@ mod deployments;
 mod detection;
 mod estate;
 mod expired_holds;
+mod failover;
 mod faults;
 mod fixes;
 mod freshness;

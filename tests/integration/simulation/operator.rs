@@ -68,6 +68,9 @@ pub async fn run() {
     if crate::access::is_selected() {
         return Box::pin(crate::access::run(&mut operator)).await;
     }
+    if crate::failover::is_selected() {
+        return Box::pin(crate::failover::run(&mut operator)).await;
+    }
     if is_named(&crate::only_copy::FreedSource) {
         return Box::pin(crate::only_copy::run(&mut operator)).await;
     }

@@ -67,6 +67,7 @@ pub struct Producer {
     sequences: BTreeMap<i32, i32>,
     /// Zeros after the ID in the value of the next record.
     extra_bytes: usize,
+    retries: u64,
     /// The timestamps of records that were created before they are written.
     pub timestamps_ms: BTreeMap<RecordId, i64>,
 }
@@ -124,6 +125,7 @@ impl Producer {
             id: None,
             sequences: BTreeMap::new(),
             extra_bytes: 0,
+            retries: 0,
             timestamps_ms: BTreeMap::new(),
         }
     }
@@ -142,6 +144,7 @@ impl Producer {
                 }
                 result => return result,
             }
+            self.retries += 1;
             sleep(250).await;
         }
     }
@@ -204,7 +207,12 @@ impl Producer {
             .with_topic_data(vec![
                 TopicProduceData::default().with_name(text(topic)).with_partition_data(vec![data]),
             ]);
-        self.send(8, request, |it| it.responses[0].partition_responses[0].error_code).await.map(drop)
+        let retries_before = self.retries;
+        let response = self.send(8, request, |it| it.responses[0].partition_responses[0].error_code).await;
+        if topic == INPUT && self.retries > retries_before {
+            LEDGER.lock().retried.extend(records);
+        }
+        response.map(drop)
     }
 
     /// `member` has the group's ID, the member's ID and its generation.
