@@ -72,10 +72,14 @@ async fn a_link_that_was_checked_before_the_completion_reopens_nothing() {
     let complete = world.post("complete", &family.name, &whole()).await.unwrap();
     paused.await_first().await;
     world.estate.source.rules.lock().paused = None;
-    let link = world.post("link", "", &family.link(|_| {})).await.unwrap();
+    let link = world.post("link", "", &family.link(|_| {})).await;
     paused.release();
     assert_done(&world.ended(&complete).await);
-    world.ended(&link).await;
+    match link {
+        Ok(link) => drop(world.ended(&link).await),
+        // A periodic check of the ACLs was paused instead, so the completion has continued.
+        Err(rejection) => assert!(rejection.contains("completed"), "{rejection}"),
+    }
     assert_eq!(world.state(&family).link, LinkState::Completed);
     world.estate.stop().await;
 }
