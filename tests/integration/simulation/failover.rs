@@ -50,6 +50,10 @@ enum Loss {
 
 /// The state of the last group when the source is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::enum_variant_names,
+    reason = "the names select seeds in TOWPATH_ONLY, where `Moving` would be unclear"
+)]
 enum Phase {
     GroupOnSource,
     GroupMoving,
@@ -57,7 +61,7 @@ enum Phase {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Crash {
+enum Interruption {
     NoCrash,
     CrashInFailover,
     CrashWhileAway,
@@ -78,7 +82,7 @@ pub fn is_selected() -> bool {
 }
 
 pub async fn run(operator: &mut Operator) {
-    use Crash::*;
+    use Interruption::*;
     let loss = choose(&[Loss::CutOffFromAll, Loss::CutOffFromService, Loss::Frozen, Loss::SwitchedOff]);
     let crash =
         choose(&[NoCrash, CrashInFailover, CrashInFailover, CrashWhileAway, CrashInReturn, CrashInCopy]);
@@ -181,12 +185,12 @@ impl Loss {
     }
 }
 
-impl Crash {
-    fn arm_if(self, current: Crash) {
+impl Interruption {
+    fn arm_if(self, current: Interruption) {
         if self != current {
             return;
         }
-        let point = if self == Crash::CrashInFailover {
+        let point = if self == Interruption::CrashInFailover {
             choose(&[Point::Failpoint, Point::Write, Point::Write, Point::Request])
         } else {
             choose(&[Point::Write, Point::Request])
