@@ -13,7 +13,7 @@ use towpath_wire::client::admin::{has_authorizer, visible_acls};
 use towpath_wire::client::{Client, ClientError};
 
 use super::listeners::has_anonymous_listener;
-use super::{Forwarding, Source};
+use super::{Forwarding, NotForwarded, Source};
 use crate::acl::{Acl, Acls, Operation, Pattern, Permission, Resource, ResourceType};
 use crate::config::BrokerConfig;
 use crate::metadata::{Image, TopicImage};
@@ -30,6 +30,8 @@ pub enum Bypass {
     /// This broker allows everyone the resource, because it has no ACLs here.
     AclsOfResource,
     Login,
+    /// This broker has not reached the source since its start, and ignores its own ACLs of the resource.
+    IgnoredAcls,
 }
 
 impl Bypass {
@@ -39,12 +41,15 @@ impl Bypass {
                 "the source has ACLs, but this broker allows every client"
             }
             Bypass::Login => "the source requires a login, but the client is anonymous",
+            Bypass::IgnoredAcls => {
+                "the source has not responded yet, and this broker ignores the ACLs in its store"
+            }
         }
     }
 
     pub fn fix(self) -> &'static str {
         match self {
-            Bypass::Acls | Bypass::AclsOfResource => {
+            Bypass::Acls | Bypass::AclsOfResource | Bypass::IgnoredAcls => {
                 "set `authorizer: acls` without `allow_everyone_if_no_acl_found` in the broker configuration, and \
                  `security: copy` in the plan"
             }
@@ -54,9 +59,10 @@ impl Bypass {
         }
     }
 
-    /// A change of ACLs can end the rejection, as when the link copies them, or a rollback removes its deny ACLs.
+    /// A change of ACLs can end the rejection, as when the link copies them, or a rollback removes its deny ACLs. So
+    /// can the source's first response.
     pub fn is_retriable(self) -> bool {
-        self == Bypass::AclsOfResource
+        matches!(self, Bypass::AclsOfResource | Bypass::IgnoredAcls)
     }
 }
 
@@ -97,7 +103,16 @@ impl Forwarding {
         sender: &Principal,
         resource: Resource,
     ) -> Result<(), Bypass> {
-        let Ok(source) = self.source(source_cluster_id) else { return Ok(()) };
+        let source = match self.source(source_cluster_id) {
+            Ok(source) => source,
+            // A written-back topic accepts writes while its source is away, and the source gets them later.
+            Err(NotForwarded::NotYet)
+                if self.open_resources == OpenResources::All && image.acls.cover(resource) =>
+            {
+                return Err(Bypass::IgnoredAcls);
+            }
+            Err(NotForwarded::NotYet | NotForwarded::Unknown) => return Ok(()),
+        };
         match source.bypass(image, resource) {
             None => Ok(()),
             Some(Bypass::Login) if !sender.is_anonymous() => Ok(()),
@@ -114,7 +129,7 @@ impl Forwarding {
         }
         match self.check_sender(image, &mirror.source_cluster_id, sender, Resource::topic(&topic.name)) {
             // The producer cutover has compared the ACLs, and has then added its own on the source.
-            Err(error) if error.is_retriable() && topic.is_written_back() => Ok(()),
+            Err(Bypass::AclsOfResource) if topic.is_written_back() => Ok(()),
             checked => checked,
         }
     }

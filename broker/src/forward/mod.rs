@@ -71,6 +71,7 @@ pub struct Forwarding {
     pub producers: Arc<RecentProducers>,
     pub members: ForwardedClients,
     sources: Vec<Arc<Source>>,
+    open_resources: OpenResources,
     identity: Identity,
     tasks: Background,
     stop: CancellationToken,
@@ -158,6 +159,7 @@ impl Forwarding {
         let identity = Identity::default();
         let (tasks, stop) = (Background::new(), CancellationToken::new());
         let producers = Arc::new(RecentProducers::default());
+        let open_resources = OpenResources::of(broker);
         let open = |(name, config): (&String, &SourceConfig)| {
             let invalid = |error: ClientError| {
                 let fixes = error.fix().map(str::to_owned).into_iter().collect();
@@ -178,7 +180,7 @@ impl Forwarding {
             let source = Arc::new(Source {
                 name: name.clone(),
                 login: client.security.sasl.clone(),
-                open_resources: OpenResources::of(broker),
+                open_resources,
                 restricted_resources: RestrictedResources::None.into(),
                 gaps: Arc::new(Gaps::new(env)),
                 producers: Arc::clone(&producers),
@@ -211,7 +213,15 @@ impl Forwarding {
             let confirming = identity.clone().confirm(stores, has_links);
             tasks.spawn_until("the check for a copied store", stop.clone(), confirming.boxed());
         }
-        Ok(Forwarding { producers, members: ForwardedClients::default(), sources, identity, tasks, stop })
+        Ok(Forwarding {
+            producers,
+            members: ForwardedClients::default(),
+            sources,
+            open_resources,
+            identity,
+            tasks,
+            stop,
+        })
     }
 
     /// A linking service runs families on this broker, so the store is not an unused copy.

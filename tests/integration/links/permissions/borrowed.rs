@@ -1,14 +1,17 @@
 //! No client gets a permission through Towpath that the source denies it.
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use towpath_env::Env;
 use towpath_plans::Side;
 use towpath_plans::acls::ResourceType;
 use towpath_plans::alarms::AlarmKind;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
+use towpath_wire::client::Client;
 use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use super::Brokers;
@@ -53,6 +56,27 @@ async fn a_broker_that_has_lost_its_authorizer_accepts_no_write_that_is_written_
     let denied = denied.await.unwrap();
     assert!(format!("{denied:#}").contains("authorizer: acls"), "{denied:#}");
     brokers.stop(estate).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_ignores_its_acls_accepts_no_write_that_is_written_back_while_the_source_is_away() {
+    let folder = tempfile::tempdir().unwrap();
+    let (at_source, source) = bundled(folder.path(), "source", json!({})).await;
+    let mut settings = forwarding_to(folder.path(), &source);
+    settings["link_principals"] = json!(["User:ANONYMOUS"]);
+    let (at_target, target) = bundled(folder.path(), "target", settings.clone()).await;
+    create_topic(&target.admin, written_back_to(&source)).await.unwrap();
+    add_acls(&target.admin, WORKER_ACLS[1]).await;
+    at_target.stop().await;
+    at_source.stop().await;
+    settings["authorizer"] = json!("none");
+    let (at_target, target) = bundled(folder.path(), "target", settings).await;
+    // The client retries this rejection until its timeout.
+    let config = target.admin.config().clone().with_request_timeout(Duration::from_secs(1));
+    let producer = Client::connect(config, Env::real()).await.unwrap();
+    let rejected = produce(&producer, &partition(), 1).await.unwrap_err();
+    assert!(format!("{rejected:#}").contains("ignores the ACLs in its store"), "{rejected:#}");
+    at_target.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
