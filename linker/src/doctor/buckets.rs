@@ -74,5 +74,12 @@ pub(super) fn findings(subject: &Subject, examined: Examined) -> Vec<Check> {
         Some(outcome) => finding("probe", outcome),
         None => subject.fail("probe", "no request can be sent without credentials", "fix the identity first"),
     };
-    vec![finding("identity", examined.identity), probe]
+    let identity = match examined.identity {
+        // A key that was merely found may be revoked.
+        Outcome::Passed { message } if probe.result != CheckResult::Pass => {
+            subject.unknown("identity", message, "fix the probe first")
+        }
+        outcome => finding("identity", outcome),
+    };
+    vec![identity, probe]
 }

@@ -272,6 +272,7 @@ async fn doctor_names_the_identity_of_each_store_and_tries_its_requests() {
         ("store", "probe", "pass", "overwrites"),
         ("broker store s3://bucket/shop", "identity", "pass", "****NODE of the environment"),
         ("broker store s3://bucket/wal", "probe", "pass", "put-if-absent"),
+        ("backups s3://vault/shop", "identity", "unknown", "fix the probe first"),
         ("backups s3://vault/shop", "probe", "fail", "set TOWPATH_BACKUP_AWS_SERVER_SIDE_ENCRYPTION"),
     ] {
         let mut checks = result["checks"].as_array().unwrap().iter();
