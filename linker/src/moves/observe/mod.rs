@@ -524,10 +524,13 @@ impl Observer<'_> {
             }
             seen.committed += 1;
             let (offset, log_start, high_watermark) = (at.offset, log.log_start, log.high_watermark);
+            // Kafka Streams purges a repartition topic up to its commit, which may be newer than the one that was read.
+            let is_purged =
+                offset < log_start && group.members.live > 0 && self.link.mirror.is_repartition_topic(&topic);
             if let Err(error) = self.topics.translate_for_sync(side, &id, offset) {
                 let reason = error.reason;
                 seen.untranslated.push(Untranslated { topic, partition, offset, reason });
-            } else if !(log_start..=high_watermark).contains(&offset) {
+            } else if !is_purged && !(log_start..=high_watermark).contains(&offset) {
                 seen.outside.push(OutsideObserved { topic, partition, offset, log_start, high_watermark });
             }
         }
