@@ -30,4 +30,5 @@ pub use owner::Owner;
 pub use recovery_sheet::recovery_sheets;
 pub(crate) use run::pause::Load;
 pub use source_side::alone::{Lost, Resumed, SourceAlone};
+pub(crate) use source_side::failover::EVICTION_NOTICED_WITHIN;
 pub use steps::failpoint;

@@ -136,6 +136,7 @@ impl SourceSide {
         if membership == Membership::Present {
             let mut memory = self.memory.lock();
             memory.sent = None;
+            memory.may_have_lost_commits = false;
             memory.acknowledged = Some(positions);
         }
         Ok(membership)
@@ -260,7 +261,7 @@ impl SourceSide {
             // Held members are expected. If one commits nevertheless, the offsets reveal it.
             seen.live.clear();
         }
-        let moved = changed(&self.expected_at_source(record), now);
+        let moved = self.foreign_commits(record, now);
         if seen.live.is_empty() && moved.is_empty() {
             return false;
         }
@@ -324,9 +325,18 @@ impl SourceSide {
         texts
     }
 
+    /// The offsets that another client has committed, each with the latest expected offset.
+    pub(super) fn foreign_commits(&self, record: &GroupMove, now: &[Position]) -> Vec<(Position, i64)> {
+        let mut commits = changed(&self.expected_at_source(record), now);
+        if self.memory.lock().may_have_lost_commits {
+            commits.retain(|(at, expected)| at.offset > *expected);
+        }
+        commits
+    }
+
     /// For each partition, the offsets that Towpath may have left on the source. Any other offset is another
     /// client's commit.
-    pub(super) fn expected_at_source(&self, record: &GroupMove) -> BTreeMap<TopicPartition, Vec<i64>> {
+    fn expected_at_source(&self, record: &GroupMove) -> BTreeMap<TopicPartition, Vec<i64>> {
         let mut expected: BTreeMap<TopicPartition, Vec<i64>> = BTreeMap::new();
         let finals: Vec<Position> = record.finals.iter().map(FinalPosition::at_source).collect();
         let [last, before] = self.journaled();
@@ -342,10 +352,7 @@ impl SourceSide {
 }
 
 /// The committed offsets that are not among the `expected` ones, each with the latest expected offset.
-pub(super) fn changed(
-    expected: &BTreeMap<TopicPartition, Vec<i64>>,
-    now: &[Position],
-) -> Vec<(Position, i64)> {
+fn changed(expected: &BTreeMap<TopicPartition, Vec<i64>>, now: &[Position]) -> Vec<(Position, i64)> {
     let mut changed = Vec::new();
     for at in now {
         let id = TopicPartition::new(at.topic.clone(), at.partition);

@@ -11,12 +11,11 @@ use towpath_plans::model::FenceMode;
 use towpath_plans::transition::{Event, GroupMove, HoldKind};
 
 use super::SourceSide;
-use super::commits::changed;
 use crate::moves::run::{Run, StepError};
 
 /// An evicted consumer fetches until its next heartbeat, which is due within 5 s by default. It would consume the
 /// write-back meanwhile.
-const EVICTION_NOTICED_WITHIN: Duration = Duration::from_secs(6);
+pub(crate) const EVICTION_NOTICED_WITHIN: Duration = Duration::from_secs(6);
 
 impl SourceSide {
     /// `None` unless the group has failed over, and the journal lacks its hold on the returned source.
@@ -53,7 +52,7 @@ impl SourceSide {
         let positions = self.settled_positions(record, &[]).await?;
         let mut repeated_offsets = failed_over.offsets_behind(&positions);
         // The hold of the partitions that were already on the target may have expired during the outage.
-        for (at, expected) in changed(&self.expected_at_source(record), &positions) {
+        for (at, expected) in self.foreign_commits(record, &positions) {
             if !failed_over.resumed.iter().any(|resumed| resumed.at_source().is_of_same(&at)) {
                 repeated_offsets += u64::try_from(at.offset - expected).unwrap_or(0);
             }

@@ -17,7 +17,6 @@ use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 
 use super::SourceSide;
-use super::commits::changed;
 use crate::moves::run::{Run, StepError};
 
 /// A period in which the group may not have been fenced on the source.
@@ -87,7 +86,7 @@ impl SourceSide {
         // A pending transaction's first commit in a partition matters only before the switch.
         let may_commit_in = if is_before_switch(record) { self.topics.may_commit_in() } else { Vec::new() };
         let now = self.settled_positions(record, &may_commit_in).await?;
-        let foreign_commits = changed(&self.expected_at_source(record), &now);
+        let foreign_commits = self.foreign_commits(record, &now);
         // A commit that was reported before the expiry was detected may no longer show in the offsets.
         let reported = self.memory.lock().moved;
         self.report_foreign_commits(&foreign_commits, &evicted);

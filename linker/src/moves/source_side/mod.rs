@@ -7,7 +7,7 @@
 pub mod alone;
 mod commits;
 mod copies;
-mod failover;
+pub(super) mod failover;
 mod fence_expiry;
 mod rollback_window;
 mod seating;
@@ -101,6 +101,9 @@ struct Memory {
     moved: bool,
     /// When a client last committed while the group was watched, on the monotonic clock.
     old_deployment_at: Option<Duration>,
+    /// From the source's return after a failover until it acknowledges a commit. After a power failure, it may have
+    /// older offsets than those that it had acknowledged.
+    may_have_lost_commits: bool,
 }
 
 /// A group that is stopped at the source.
@@ -136,7 +139,10 @@ impl SourceSide {
             family: family.clone(),
             journal: journal.clone(),
             findings: findings.clone(),
-            memory: Mutex::default(),
+            memory: Mutex::new(Memory {
+                may_have_lost_commits: link.mirror.is_suspended(),
+                ..Memory::default()
+            }),
             stop: stop.clone(),
         };
         // The first heartbeat may precede the group's recovery.
