@@ -12,12 +12,13 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::outage::named;
-use towpath_linker_base::state::FamilyRecord;
-use towpath_linker_mirror::maps::Maps;
+use towpath_linker_base::state::{FamilyRecord, Linked};
+use towpath_linker_mirror::maps::{Maps, SharedOffsetMapping};
 use towpath_plans::OperationKind;
 use towpath_plans::failover::{FailedOverGroup, Failover, must_fail_over};
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{FenceHold, LinkState};
+use towpath_wire::client::TopicPartition;
 
 use crate::failover::decision::Decision;
 use crate::failover::source::SourceState;
@@ -107,6 +108,7 @@ impl FailoverCommand {
                 target: &target,
                 features,
                 maps: &maps,
+                used_maps: self.used_maps(&record.linked).await?,
             };
             let result = self.result(&record, Box::pin(decision.read(self.requested_ms)).await?, false);
             return Ok(match self.check_exactly_once(&record) {
@@ -239,13 +241,35 @@ impl FailoverCommand {
             recovered(journal, &target.client, features, &maps, producers, service.env.now_ms()).await?;
         }
         let record = service.record_of(family)?;
-        let decision = Decision { journal, record: &record, source, target, features, maps: &maps };
+        let used_maps = self.used_maps(&linked).await?;
+        let decision =
+            Decision { journal, record: &record, source, target, features, maps: &maps, used_maps };
         let failover = Box::pin(decision.read(self.requested_ms)).await?;
         maps.save().await?;
         journal
             .append_with_others(decision.entry(&failover, holds, &request.actor.name, &request.reason))
             .await?;
         Ok((ledger, maps))
+    }
+
+    /// The value of [`Decision::used_maps`].
+    async fn used_maps(
+        &self,
+        linked: &Linked,
+    ) -> Result<BTreeMap<TopicPartition, SharedOffsetMapping>, LinkerError> {
+        let service = &self.service;
+        let mut used = BTreeMap::new();
+        for topic in &linked.plan.uses {
+            let owner =
+                service.journal.with(|recorded| Some(recorded.owner_of_used(linked, topic)?.linked.clone()));
+            let Some(owner) = owner else { continue };
+            // The saved maps of a running family lack its last batches.
+            used.extend(match service.families.find(&owner.plan.family) {
+                Some(running) => running.link.mirror.maps.all_of_topic(topic),
+                None => service.supervisor.read_maps(&owner).await?.all_of_topic(topic),
+            });
+        }
+        Ok(used)
     }
 
     fn result(&self, record: &FamilyRecord, failover: Failover, is_repeated: bool) -> CommandResult {
@@ -309,13 +333,7 @@ impl FailoverCommand {
         let names = self.service.journal.with(|recorded| {
             let mut names = Vec::new();
             for topic in &linked.plan.uses {
-                let owner = recorded.owning_link_of(
-                    topic,
-                    &self.family,
-                    &linked.source_cluster_id,
-                    &linked.target_cluster_id,
-                );
-                let owner = owner.and_then(|owner| recorded.families.get(owner));
+                let owner = recorded.owner_of_used(linked, topic);
                 if let Some(owner) =
                     owner.filter(|it| it.producers.as_ref().is_none_or(|it| it.side() == Side::Source))
                 {

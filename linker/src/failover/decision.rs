@@ -9,7 +9,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Entry, FamilyRecord};
 use towpath_linker_mirror::failover::{map_last_batches, partition_of};
-use towpath_linker_mirror::maps::Maps;
+use towpath_linker_mirror::maps::{Maps, SharedOffsetMapping};
 use towpath_plans::failover::{ATTEMPT_STEP, Boundary, Failover, FailoverChange, must_fail_over};
 use towpath_plans::topics::identity::TopicPhase;
 use towpath_plans::transition::{FenceHold, Position, ProducersMove, ProducersState};
@@ -38,6 +38,8 @@ pub(crate) struct Decision<'a> {
     pub target: &'a Cluster,
     pub features: TargetFeatures,
     pub maps: &'a Maps,
+    /// The maps of the topics that the family uses, from the families that mirror them.
+    pub used_maps: BTreeMap<TopicPartition, SharedOffsetMapping>,
 }
 
 impl Decision<'_> {
@@ -168,15 +170,8 @@ impl Decision<'_> {
         let mut boundaries = own.to_vec();
         self.journal.with(|recorded| {
             for topic in &linked.plan.uses {
-                let family = &linked.plan.family;
-                let owner = recorded.owning_link_of(
-                    topic,
-                    family,
-                    &linked.source_cluster_id,
-                    &linked.target_cluster_id,
-                );
                 if let Some(failover) =
-                    owner.and_then(|owner| recorded.families.get(owner)?.pending_failover())
+                    recorded.owner_of_used(linked, topic).and_then(FamilyRecord::pending_failover)
                 {
                     boundaries.extend(failover.boundaries.iter().filter(|it| it.topic == *topic).cloned());
                 }

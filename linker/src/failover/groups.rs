@@ -98,7 +98,7 @@ impl Decision<'_> {
             // A failover cannot wait for a decision, and redelivers records instead of skipping them.
             (None, Uncommitted::Earliest | Uncommitted::Ask) => (log.start, Origin::Earliest),
         };
-        let mapping = self.maps.get(id);
+        let mapping = self.maps.get(id).or_else(|| self.used_maps.get(id).cloned());
         Some(FinalPosition {
             topic: id.topic.clone(),
             partition: id.partition,

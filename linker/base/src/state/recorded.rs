@@ -292,6 +292,13 @@ impl Recorded {
         owners.map(|record| record.linked.plan.family.as_str()).find(|name| *name != family)
     }
 
+    /// The family that mirrors a topic which `user` lists under `uses`.
+    pub fn owner_of_used(&self, user: &Linked, topic: &str) -> Option<&FamilyRecord> {
+        let owner =
+            self.owning_link_of(topic, &user.plan.family, &user.source_cluster_id, &user.target_cluster_id)?;
+        self.families.get(owner)
+    }
+
     /// The groups, producers and connectors that have left the source, and therefore prevent cancelling the
     /// link.
     pub fn away(&self, family: &str) -> Vec<String> {

@@ -138,6 +138,12 @@ impl Maps {
         self.mappings.read().get(id).cloned()
     }
 
+    pub fn all_of_topic(&self, topic: &str) -> BTreeMap<TopicPartition, SharedOffsetMapping> {
+        let mappings = self.mappings.read();
+        let partitions = mappings.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, i32::MAX));
+        partitions.map(|(id, mapping)| (id.clone(), mapping.clone())).collect()
+    }
+
     /// Where each map ends at the source.
     pub fn source_ends(&self) -> BTreeMap<TopicPartition, i64> {
         self.mappings.read().iter().map(|(id, mapping)| (id.clone(), mapping.lock().end().source)).collect()
