@@ -11,6 +11,13 @@ const RANGES_MAX: usize = 2;
 pub fn table_of(seen: &StraysSeen) -> String {
     let family = &seen.family;
     let left: u64 = seen.strays.iter().map(|strays| strays.records - strays.copied).sum();
+    let uncounted = seen.shortened_partitions.first().map(|first| {
+        let partitions = counted(seen.shortened_partitions.len() as u64, "partition");
+        format!("not counted until the completion: {partitions} in which the source has lost records, such as {first}")
+    });
+    if let (Some(uncounted), []) = (&uncounted, seen.strays.as_slice()) {
+        return format!("{family}: direct writes are {uncounted}\n\ntowpath status {family}");
+    }
     if seen.strays.is_empty() {
         return format!("{family}: no direct writes\n\ntowpath status {family}");
     }
@@ -49,6 +56,7 @@ pub fn table_of(seen: &StraysSeen) -> String {
             seen.recomputed_topics.join(", ")
         ));
     }
+    verdict.extend(uncounted.map(|uncounted| format!("\n{uncounted}")));
     let is_copied_next = |it: &Strays| it.records > it.copied && !seen.recomputed_topics.contains(&it.topic);
     let next = if seen.strays.iter().any(is_copied_next) { "strays copy" } else { "status" };
     trimmed(&format!("{verdict}\n\n{lines}\n\ntowpath {next} {family}"))
@@ -74,6 +82,7 @@ mod tests {
                 family: "views".into(),
                 strays: vec![strays],
                 recomputed_topics: Vec::new(),
+                shortened_partitions: Vec::new(),
                 quiet_remaining_ms: None,
             })
         };
@@ -89,6 +98,7 @@ mod tests {
             family: "views".into(),
             strays: Vec::new(),
             recomputed_topics: Vec::new(),
+            shortened_partitions: Vec::new(),
             quiet_remaining_ms: None,
         });
         assert!(none.starts_with("views: no direct writes"));

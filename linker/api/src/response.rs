@@ -71,6 +71,10 @@ pub struct StraysSeen {
     /// if there is none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recomputed_topics: Vec<String>,
+    /// The partitions in which the source had lost mirrored records when it returned after a failover. Their direct
+    /// writes are counted and copied only after the completion. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shortened_partitions: Vec<String>,
     /// The least time that the source must still be without direct writes until all producers count as
     /// redeployed, in milliseconds. It is absent before the producer cutover, and if the source cannot be
     /// sampled.

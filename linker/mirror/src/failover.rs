@@ -168,22 +168,24 @@ impl Mirror {
         self.failover.tails.read().contains_key(id)
     }
 
-    /// Halts the partition if its map is wrong, because a cluster has lost mirrored records.
+    /// Halts the partition if its map is wrong, because a cluster has lost mirrored records. The family has failed over
+    /// at `failover_ms`.
     ///
     /// # Errors
     /// A cluster does not respond.
-    pub async fn check_boundary(&self, boundary: &Boundary) -> Result<(), LinkerError> {
+    pub async fn check_boundary(&self, boundary: &Boundary, failover_ms: i64) -> Result<(), LinkerError> {
         let id = partition_of(boundary);
         let Some(replicator) = self.partition(&id).map(|mirrored| mirrored.replicator) else { return Ok(()) };
         let Some(mapping) = replicator.mapping() else { return Ok(()) };
         if self.halt_if_lost(&replicator, &mapping.lock(), Side::Target) || boundary.tail.is_some() {
             return Ok(());
         }
-        let lost = Box::pin(self.first_lost(&id, mapping, boundary.source_offset)).await;
+        let lost = Box::pin(self.first_lost(&id, mapping, boundary.source_offset, failover_ms)).await;
         let lost =
             lost.map_err(LinkerError::cluster(Side::Source, format!("compare the boundary of {id}")))?;
         if let Some(from) = lost {
             let mut mapping = mapping.lock();
+            let from = mapping.lost(Side::Source).map_or(from, |known| known.start.min(from));
             mapping.set_lost(Side::Source, Some(from..boundary.source_offset));
             self.maps.request_save();
             let what = format!(
@@ -202,13 +204,14 @@ impl Mirror {
         id: &TopicPartition,
         mapping: &SharedOffsetMapping,
         boundary: i64,
+        failover_ms: i64,
     ) -> Result<Option<i64>, ClientError> {
         let mut upper = list_offset(&self.source, id, OffsetSpec::LogEnd).await?.offset.min(boundary);
-        if self.differs_before(id, mapping, upper).await? {
+        if self.differs_before(id, mapping, upper, failover_ms).await? {
             let mut lower = mapping.lock().start().source;
             while lower + 1 < upper {
                 let middle = lower.midpoint(upper);
-                if self.differs_before(id, mapping, middle).await? {
+                if self.differs_before(id, mapping, middle, failover_ms).await? {
                     upper = middle;
                 } else {
                     lower = middle;
@@ -219,19 +222,25 @@ impl Mirror {
         Ok((upper < boundary).then_some(upper))
     }
 
-    /// Whether the source's last mirrored record before `end` differs from its copy. False if one was removed.
+    /// Whether the source's last mirrored record before `end` differs from its copy. False if the source has removed it.
     async fn differs_before(
         &self,
         id: &TopicPartition,
         mapping: &SharedOffsetMapping,
         end: i64,
+        failover_ms: i64,
     ) -> Result<bool, ClientError> {
         let copy = mapping.lock().last_counterpart(Side::Source, end) - 1;
         if copy < mapping.lock().start().target {
             return Ok(false);
         }
         let Some(offset) = mapping.lock().record(Side::Target, copy) else { return Ok(false) };
-        Ok(self.compare_copy(id, Side::Source, offset, copy).await? == Some(false))
+        if let Some(is_equal) = self.compare_copy(id, Side::Source, offset, copy).await? {
+            return Ok(!is_equal);
+        }
+        // During a long outage, the target's retention or compaction can remove the copy.
+        let original = self.read_record(id, Side::Source, offset).await?;
+        Ok(original.is_some_and(|(record, _)| record.timestamp_ms > failover_ms))
     }
 
     /// The first offset that the source had lost when it returned after a failover.

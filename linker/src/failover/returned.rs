@@ -33,8 +33,10 @@ pub(crate) async fn run(running: &Running) {
 async fn end_suspension(running: &Running) -> Result<(), LinkerError> {
     let link = &running.link;
     let Some(failover) = link.failover() else { return Ok(()) };
-    let checks =
-        Vec::from_iter(failover.boundaries.iter().map(|boundary| link.mirror.check_boundary(boundary)));
+    let failover_ms = failover.switched_ms.unwrap_or(failover.requested_ms);
+    let checks = Vec::from_iter(
+        failover.boundaries.iter().map(|boundary| link.mirror.check_boundary(boundary, failover_ms)),
+    );
     stream::iter(checks).buffer_unordered(CHECKS_AT_ONCE).try_collect::<()>().await?;
     if failover.returned_ms.is_none() {
         for mover in running.movers.values() {
@@ -102,7 +104,9 @@ async fn count_tails(link: &Link, boundaries: &mut [Boundary]) -> Result<(), Lin
                 "check that the source serves this partition",
             ));
         }
-        let strays = listed.get(&(id.topic.clone(), id.partition));
+        // After the completion, the watch of the source counts and copies all records from the first lost offset on.
+        let is_shortened = mirror.maps.get(&id).is_some_and(|it| it.lock().lost(Side::Source).is_some());
+        let strays = listed.get(&(id.topic.clone(), id.partition)).filter(|_| !is_shortened);
         let records = strays.map_or(0, |strays| strays.records - strays.copied);
         let is_decided = strays.is_none_or(|strays| strays.undecided_from.is_none());
         let is_deleted = mirror.has_deleted_after(&id, boundary.tail_start());

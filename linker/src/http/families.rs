@@ -308,12 +308,15 @@ pub async fn strays(
         return Ok(Json(Box::pin(watch.list()).await?));
     }
     let running = running(&shared, &family)?;
-    let strays = running.link.mirror.strays().await?;
+    let shortened = running.link.shortened_partitions();
+    let mut strays = running.link.mirror.strays().await?;
+    strays.retain(|it| !shortened.iter().any(|id| (&id.topic, id.partition) == (&it.topic, it.partition)));
+    let shortened_partitions = shortened.iter().map(ToString::to_string).collect();
     let quiet_remaining_ms = Box::pin(running.producers.remaining_quiet_ms()).await;
     let recomputed = running.link.uncopied_tails().into_iter().filter(|it| it.tail.recomputed_by.is_some());
     let mut recomputed_topics = Vec::from_iter(recomputed.map(|it| it.id.topic));
     recomputed_topics.dedup();
-    Ok(Json(StraysSeen { family, strays, recomputed_topics, quiet_remaining_ms }))
+    Ok(Json(StraysSeen { family, strays, recomputed_topics, shortened_partitions, quiet_remaining_ms }))
 }
 
 /// `POST /v1/families/{family}/strays/copy`.

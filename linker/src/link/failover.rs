@@ -43,6 +43,13 @@ impl Link {
         uncopied
     }
 
+    /// The partitions in which the source has returned without some mirrored records.
+    pub(crate) fn shortened_partitions(&self) -> Vec<TopicPartition> {
+        let boundaries = self.failover().into_iter().flat_map(|failover| failover.boundaries);
+        let ids = boundaries.map(|boundary| partition_of(&boundary));
+        ids.filter(|id| self.mirror.lost_at_return(id).is_some()).collect()
+    }
+
     /// # Errors
     /// The family has failed over, and its write-back has not begun.
     pub(crate) fn check_not_suspended(&self) -> Result<(), LinkerError> {

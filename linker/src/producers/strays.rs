@@ -43,12 +43,23 @@ impl Producers {
             copied = Box::pin(self.copy_tails(request)).await?;
             copied += self.copy_direct_writes(Some(request.actor.clone())).await?;
         }
-        Ok(CommandResult::done(StraysCopyOutcome {
-            family: self.link.family().to_owned(),
+        let family = self.link.family().to_owned();
+        let mut result = CommandResult::done(StraysCopyOutcome {
+            family,
             dry_run: request.dry_run,
             found: waiting,
             copied,
-        }))
+        });
+        if let Some(id) = self.link.shortened_partitions().first() {
+            let error = LinkerError::refused(
+                format!(
+                    "the source has lost mirrored records of {id}, so its new records are copied only after the completion"
+                ),
+                self.link.mirror.fix_in_status().text,
+            );
+            result = CommandResult { outcome: result.outcome, ..CommandResult::blocked(&error) };
+        }
+        Ok(result)
     }
 
     pub(super) async fn copy_direct_writes(&self, actor: Option<Actor>) -> Result<u64, LinkerError> {

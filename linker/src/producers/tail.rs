@@ -132,6 +132,11 @@ impl Producers {
         let link = &self.link;
         let Some(before) = link.failover() else { return Ok(()) };
         let uncopied = BTreeSet::from_iter(link.uncopied_tails().into_iter().map(|uncopied| uncopied.id));
+        let with_tail =
+            before.boundaries.iter().filter(|it| it.tail.as_ref().is_some_and(|tail| tail.uncopied > 0));
+        let mut topics = BTreeSet::from_iter(with_tail.map(|boundary| boundary.topic.clone()));
+        topics.retain(|topic| !link.topic_sync.linked.changes().contains(topic));
+        let compacted = link.mirror.compacted_among(topics).await?;
         let mut after = before.clone();
         for boundary in &mut after.boundaries {
             let id = partition_of(boundary);
@@ -143,8 +148,8 @@ impl Producers {
                 continue;
             }
             let copied = link.mirror.copied_after(&id, start);
+            tail.uncopied = tail.uncopied.min(tail.records.saturating_sub(copied));
             if link.mirror.has_deleted_after(&id, start) {
-                tail.uncopied = tail.uncopied.min(tail.records.saturating_sub(copied));
                 continue;
             }
             if !tail.is_counted {
@@ -152,7 +157,10 @@ impl Producers {
                 tail.records = tail.records.max(copied);
                 tail.is_counted = true;
             }
-            tail.uncopied = 0;
+            // A later record has replaced each counted record that the copy has not found.
+            if compacted.contains(&id.topic) {
+                tail.uncopied = 0;
+            }
         }
         if after == before {
             return Ok(());

@@ -130,6 +130,7 @@ impl WatchCommands {
             family: watch.family().to_owned(),
             strays,
             recomputed_topics: Vec::new(),
+            shortened_partitions: Vec::new(),
             quiet_remaining_ms: Some(remaining_ms),
         })
     }

@@ -49,9 +49,15 @@ pub(super) fn findings(check: &FamilyCheck<'_>, now: Duration) -> Findings {
         let cause = format!("it is unknown whether the groups can receive all records: {}", unknown.cause);
         findings.alarms.push(Alarm::new(AlarmKind::StarvationUnknown, cause, unknown.fix.as_str()));
     }
-    if let Some((id, _)) =
-        check.history.backlogs.iter().find(|(id, watched)| check.has_unknown_age(id, watched))
-    {
+    let link = &check.watch.link;
+    let mut of_unknown_age =
+        Vec::from_iter(check.history.backlogs.iter().filter(|(id, it)| check.has_unknown_age(id, it)));
+    if !of_unknown_age.is_empty() {
+        // The tail of a failover has an alarm of its own.
+        let tails = BTreeSet::from_iter(link.uncopied_tails().into_iter().map(|uncopied| uncopied.id));
+        of_unknown_age.retain(|(id, _)| !tails.contains(&id.partition));
+    }
+    if let Some((id, _)) = of_unknown_age.first() {
         let cause = format!(
             "it is unknown for how long groups have lacked records of {}, because those were already missing when \
              the family started",

@@ -51,7 +51,7 @@ impl Mirror {
     }
 
     /// The way to end a link depends on which clients have moved, and that changes while the partition is halted.
-    pub(crate) fn fix_in_status(&self) -> Fix {
+    pub fn fix_in_status(&self) -> Fix {
         format!("follow the fix that `towpath status {}` shows for the halt", shell_word(&self.link)).into()
     }
 

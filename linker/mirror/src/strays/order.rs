@@ -72,7 +72,10 @@ impl Mirror {
     }
 
     /// The topics that either side compacts.
-    pub(super) async fn compacted_among(
+    ///
+    /// # Errors
+    /// A cluster does not respond.
+    pub async fn compacted_among(
         &self,
         mut topics: BTreeSet<String>,
     ) -> Result<BTreeSet<String>, LinkerError> {

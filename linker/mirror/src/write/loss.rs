@@ -58,7 +58,9 @@ impl Mirror {
         side: Side,
         end: i64,
     ) {
-        mapping.set_lost(side, Some(end..mapping.end()[side]));
+        // New records may have extended the log since an earlier check found the loss.
+        let start = mapping.lost(side).map_or(end, |known| known.start.min(end));
+        mapping.set_lost(side, Some(start..mapping.end()[side]));
         self.maps.request_save();
         self.mark_outcome_unknown(replicator, mapping);
         self.halt_if_lost(replicator, mapping, side);

@@ -308,7 +308,7 @@ impl Mirror {
         Ok(Some(copy == original))
     }
 
-    async fn read_record(
+    pub(crate) async fn read_record(
         &self,
         id: &TopicPartition,
         side: Side,
