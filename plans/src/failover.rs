@@ -182,7 +182,7 @@ impl Failover {
         if self.returned_ms.is_some() && !self.groups.is_empty() {
             let repeated = format_count(self.repeated_offsets(), "offset");
             parts.push(format!(
-                "the groups had committed {repeated} on the source that the target redelivers"
+                "the target redelivers at least the {repeated} that the groups had committed on the source"
             ));
         }
         parts.join("; ")
@@ -203,7 +203,7 @@ impl Failover {
 
     fn tail_summary(&self) -> String {
         if self.boundaries.iter().any(|boundary| boundary.tail.is_none()) {
-            return "the tail, which only the source has, is unknown until the source returns".into();
+            return "the tail, which only the source has, is unknown until the link resumes".into();
         }
         let total = |count: fn(&Tail) -> u64| self.tails().map(count).fold(0, u64::saturating_add);
         let records = total(|tail| tail.records);
@@ -369,7 +369,7 @@ mod tests {
             boundaries: vec![boundary.clone()],
             groups: vec![group(vec![resumed(0, 100)])],
         });
-        assert!(failover.as_ref().unwrap().summary().ends_with("is unknown until the source returns"));
+        assert!(failover.as_ref().unwrap().summary().ends_with("is unknown until the link resumes"));
 
         boundary.tail = Some(Tail {
             end: 150,

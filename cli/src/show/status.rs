@@ -277,13 +277,17 @@ fn groups(status: &FamilyStatus, view: View) -> String {
     let mut lines = table(&heads, view.colours);
     for group in status.groups.iter().take(ROWS_MAX) {
         let positions = || group.positions.iter();
-        // A group is not observed after its family has ended, or while one of its clusters is unreachable.
-        let is_current = group.observed_ms > 0 && status.outages.is_empty();
+        // A group is not observed after its family has ended, or while one of its clusters is unreachable. After a
+        // failover, it is observed on the target alone.
+        let is_only_on_target = status.topics.is_empty() && is_failed_over(status);
+        let is_current = group.observed_ms > 0 && (status.outages.is_empty() || is_only_on_target);
+        let source_members =
+            if is_only_on_target { NOTHING.into() } else { group.source_members.to_string() };
         let observed = |text: String| comfy_table::Cell::new(if is_current { text } else { NOTHING.into() });
         lines.add_row([
             comfy_table::Cell::new(&group.record.group),
             route(&group.record),
-            observed(format!("{} / {}", group.source_members, group.target_members)),
+            observed(format!("{source_members} / {}", group.target_members)),
             observed(group.held_members.to_string()),
             observed(sum(positions().map(|one| one.source))),
             observed(sum(positions().map(|one| one.target))),
@@ -558,7 +562,10 @@ pub fn service(status: &ServiceStatus, view: View) -> String {
     let mut lines = table(&heads, view.colours);
     for family in &status.families {
         if is_failed_over(family) {
-            lines.add_row([comfy_table::Cell::new(&family.family), link(family)]);
+            let mut cells = vec![comfy_table::Cell::new(&family.family), link(family)];
+            cells.resize(heads.len() - 1, comfy_table::Cell::new(""));
+            cells.push(alarms_cell(family));
+            lines.add_row(cells);
             continue;
         }
         let moved = family.groups.iter().filter(|group| group.record.route() == Route::Target).count();

@@ -46,8 +46,14 @@ impl Family {
         let record = service.journal().with(|recorded| recorded.families.get(name).cloned())?;
         let (plan, is_over) = (Arc::new(record.linked.plan.clone()), record.is_over());
         let outages = service.outages();
-        let ended = service.ended_family(name, &outages);
-        let mut status = ended.unwrap_or_else(|| status::recorded_family(service.env(), record));
+        let known =
+            service.ended_family(name, &outages).or_else(|| service.failed_over_family(name, &outages));
+        let mut status = known.unwrap_or_else(|| {
+            let mut status = status::recorded_family(service.env(), record);
+            status.outages = outages.into_iter().filter_map(|it| outage::of_family(it, name)).collect();
+            status.alarm_details = status.outages.iter().map(outage::alarm).collect();
+            status
+        });
         // The journal has no record of a group that has never begun a move.
         let unmoved = plan
             .groups
@@ -56,10 +62,6 @@ impl Family {
         let unmoved: Vec<_> =
             unmoved.map(|group| GroupStatus::unobserved(GroupMove::new(name, &group.name, 0))).collect();
         status.groups.extend(unmoved);
-        if !is_over {
-            status.outages = outages.into_iter().filter_map(|it| outage::of_family(it, name)).collect();
-            status.alarm_details = status.outages.iter().map(outage::alarm).collect();
-        }
         let starting = (!is_over).then(|| service.starting().remove(name).unwrap_or_default());
         Some(Family {
             status,
@@ -128,9 +130,18 @@ impl Family {
                 Some(format!("The cluster {} rejects the login of the linking service.", outage.cluster))
             }
             (_, Some(outage)) => Some(format!("The cluster {} is unreachable.", outage.cluster)),
+            _ if self.has_failed_over() => {
+                Some("The family has failed over, and waits for its source.".to_owned())
+            }
             (false, _) => Some("The family is not running yet.".to_owned()),
             _ => None,
         }
+    }
+
+    /// Whether the link does not run because it waits for the source after a failover.
+    pub fn has_failed_over(&self) -> bool {
+        let is_pending = self.status.failover.as_ref().is_some_and(|failover| failover.returned_ms.is_none());
+        is_pending && self.starting.is_some()
     }
 
     /// The family of a shared group only uses the topics of other families, so it has no mirror and no

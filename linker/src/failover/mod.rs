@@ -7,9 +7,10 @@
 //! 3. [`decision`] reads the boundaries and the groups' offsets. One journal entry has all of them.
 //! 4. [`switch`] applies that entry to the target. A restarted service repeats this step.
 //!
-//! The family then stays stopped until its source is healthy. It starts with a suspended mirror, which
-//! [`returned`] releases once the groups are held on the source and the tails are counted.
+//! The family then stays stopped until its source is healthy, and [`absence`] watches both clusters. It starts with a
+//! suspended mirror, which [`returned`] releases once the groups are held on the source and the tails are counted.
 
+pub(crate) mod absence;
 pub(crate) mod decision;
 mod groups;
 pub(crate) mod returned;

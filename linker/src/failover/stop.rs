@@ -27,7 +27,7 @@ use crate::producers::failover::pause_producers;
 /// With default settings, a consumer learns of the stop within 3 s.
 const STOP: Stop =
     Stop { in_order: true, stop_timeout: Duration::from_millis(3_500), pause_max: Duration::from_secs(4) };
-const GROUP_MAX: Duration = Duration::from_secs(5);
+pub(super) const GROUP_MAX: Duration = Duration::from_secs(5);
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// How long the target may take to acknowledge the batches in flight. The decision finds any that it appends later.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
@@ -98,12 +98,14 @@ pub(crate) async fn release_groups(
     join_all(releases).await;
 }
 
-struct StoppedGroup {
-    hold: FenceHold,
+pub(super) struct StoppedGroup {
+    pub hold: FenceHold,
+    /// Whether a removed member may still fetch.
+    pub has_evicted: bool,
     committed: Vec<Position>,
 }
 
-async fn stop_group(
+pub(super) async fn stop_group(
     source: &Cluster,
     family: &str,
     group: &GroupPlan,
@@ -123,7 +125,8 @@ async fn stop_group(
             JoinOutcome::Occupied | JoinOutcome::Retry => return Ok(None),
         }
     };
-    Ok(Some(StoppedGroup { hold, committed: to_positions(&committed(client, &group.name).await?) }))
+    let committed = to_positions(&committed(client, &group.name).await?);
+    Ok(Some(StoppedGroup { hold, has_evicted: !removed.late.is_empty(), committed }))
 }
 
 async fn drain(link: &Link, record: &FamilyRecord, source: &mut SourceState) {

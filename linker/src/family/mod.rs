@@ -38,7 +38,7 @@ use crate::producers::Producers;
 use crate::starvation::StarvationWatch;
 use crate::tasks::{GRACE_PERIOD, Tasks};
 
-pub use self::registry::{Families, Starting};
+pub use self::registry::{AbsenceSeen, Families, Starting};
 
 /// A running family.
 pub struct Running {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
+use towpath_api::GroupStatus;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::text::{NOT_RUNNING_YET, named, second};
+use towpath_plans::alarms::Alarm;
 use towpath_plans::evidence::Actor;
 use towpath_plans::model::near_miss;
 use towpath_plans::transition::LinkState;
@@ -36,6 +38,15 @@ pub struct Starting {
     pub why: String,
     /// Cancels the attempts to start it.
     pub stop: CancellationToken,
+    pub absence: AbsenceSeen,
+}
+
+/// What the service has last observed of a family that waits for its source after a failover.
+#[derive(Clone, Default)]
+pub struct AbsenceSeen {
+    pub alarms: Vec<Alarm>,
+    /// Empty if the target has not responded.
+    pub groups: Vec<GroupStatus>,
 }
 
 impl Starting {
@@ -146,7 +157,8 @@ impl Families {
     /// next attempts, and is cancelled when `tasks` stop.
     pub(crate) fn mark_starting(&self, name: &str, why: &str, tasks: &Tasks) -> CancellationToken {
         let stop = tasks.stop().child_token();
-        if let Some(before) = self.set_starting(name, Starting { why: why.into(), stop: stop.clone() }) {
+        let starting = Starting { why: why.into(), stop: stop.clone(), absence: AbsenceSeen::default() };
+        if let Some(before) = self.set_starting(name, starting) {
             before.stop.cancel();
         }
         stop

@@ -73,6 +73,8 @@ impl Service {
                     outage.families.iter().any(|it| it.is_completed || starting.contains_key(&it.family))
                 });
                 alarms.extend(outages.iter().map(outage::alarm));
+                let attempts = starting.keys().filter_map(|family| service.families.start_attempt(family));
+                alarms.extend(attempts.flat_map(|attempt| attempt.absence.alarms));
                 let completed = service.completed_families();
                 alarms.extend(completed.iter().flat_map(|family| service.alarms_after_completion(family)));
                 service.alarm_gauge.observe(&alarms);

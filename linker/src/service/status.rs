@@ -1,7 +1,7 @@
 //! The status of the whole service.
 
 use towpath_api::{
-    FamilyStatus, NextStep, OperationState, Outage, ServiceStatus, TableState, UnderWay, Wait,
+    FamilyStatus, GroupStatus, NextStep, OperationState, Outage, ServiceStatus, TableState, UnderWay, Wait,
 };
 use towpath_linker_base::{files, outage};
 use towpath_plans::alarms::Alarm;
@@ -56,7 +56,15 @@ impl Service {
         let mut status = recorded_family(&self.env, record);
         status.outages = outages.iter().filter_map(|it| outage::of_family(it.clone(), family)).collect();
         status.alarm_details = status.outages.iter().map(outage::alarm).collect();
+        status.alarm_details.extend(starting.absence.alarms.iter().cloned());
         status.alarms = status.alarm_details.iter().map(Alarm::to_string).collect();
+        for group in &mut status.groups {
+            if let Some(seen) =
+                starting.absence.groups.iter().find(|seen| seen.record.group == group.record.group)
+            {
+                *group = GroupStatus { record: group.record.clone(), ..seen.clone() };
+            }
+        }
         let (reason, fix) = starting.cause_and_fix();
         let wait = Wait::new(&source, reason, fix);
         status.next = Some(NextStep {

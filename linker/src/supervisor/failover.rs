@@ -2,21 +2,48 @@
 
 use std::time::Duration;
 
+use tokio::sync::RwLock;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::state::{Entry, FamilyRecord, Linked};
 use towpath_linker_mirror::maps::{Both, Maps};
-use towpath_plans::alarms::FixAction;
+use towpath_plans::alarms::{AlarmKind, FixAction};
 use towpath_plans::gates::Risk;
 use towpath_plans::transition::{LinkState, ProducersMove};
 
-use super::Supervisor;
+use super::{AlarmHistory, Supervisor};
+use crate::failover::absence::Absence;
 use crate::failover::source::{SourceCheck, SourceState};
 use crate::failover::switch::Switch;
+use crate::family::AbsenceSeen;
 use crate::link::restart::lost_store::differing_settings;
 
 /// Nothing waits for this check, and a source that is recovering responds slowly.
 const RETURN_RESPONSE_MAX: Duration = Duration::from_secs(10);
+
+/// What the attempts to start a family remember while its source is away.
+pub(super) struct SourceWait {
+    absence: Absence,
+    history: AlarmHistory,
+    ledger: Ledger,
+}
+
+impl SourceWait {
+    pub fn seen(&self) -> AbsenceSeen {
+        self.absence.seen.clone()
+    }
+
+    /// The running family records the end of the alarms that remain open.
+    async fn record_alarms(&mut self, now_ms: i64) {
+        self.history.observe(self.absence.seen.alarms.clone(), now_ms);
+        if !self.history.unwritten.is_empty()
+            && self.ledger.record_signed(None, self.history.unwritten.clone()).await.is_ok()
+        {
+            self.history.unwritten.clear();
+        }
+    }
+}
 
 impl Supervisor {
     pub(crate) async fn check_source(&self, record: &FamilyRecord, response_max: Duration) -> SourceState {
@@ -50,13 +77,25 @@ impl Supervisor {
     ///
     /// # Errors
     /// The family has failed over, and the switch fails or the source has not returned.
-    pub(super) async fn await_return(&self, record: FamilyRecord) -> Result<FamilyRecord, LinkerError> {
+    pub(super) async fn await_return(
+        &self,
+        record: FamilyRecord,
+        turns: &RwLock<()>,
+        wait: &mut Option<SourceWait>,
+    ) -> Result<FamilyRecord, LinkerError> {
         let Some(failover) = record.pending_failover() else { return Ok(record) };
         let plan = &record.linked.plan;
         if failover.switched_ms.is_none() {
             Box::pin(self.resume_failover(&record)).await?;
         }
-        if let Some(obstacle) = self.check_source(&record, RETURN_RESPONSE_MAX).await.obstacle {
+        let source = self.check_source(&record, RETURN_RESPONSE_MAX).await;
+        if let Some(obstacle) = &source.obstacle {
+            let wait = match wait {
+                Some(wait) => wait,
+                None => wait.insert(Box::pin(self.begin_wait(&record.linked)).await?),
+            };
+            Box::pin(wait.absence.poll(&record, &source, turns, self.env.now_ms())).await;
+            Box::pin(wait.record_alarms(self.env.now_ms())).await;
             return Err(LinkerError::refused(
                 format!("it has failed over to {}, and waits for {} ({obstacle})", plan.target, plan.source),
                 format!(
@@ -66,7 +105,26 @@ impl Supervisor {
                 ),
             ));
         }
+        // The start opens the evidence again.
+        *wait = None;
         self.families.record_of(&plan.family)
+    }
+
+    async fn begin_wait(&self, linked: &Linked) -> Result<SourceWait, LinkerError> {
+        let ledger = match self.evidence.last_ledger(&linked.plan.family) {
+            Some(ledger) => ledger,
+            None => self.evidence.ledger_of(linked).await?,
+        };
+        let mut open = ledger.with_open_alarms(|open| open.all().to_vec());
+        open.retain(|alarm| alarm.kind == AlarmKind::SourceStillServes);
+        let mut history = AlarmHistory::default();
+        history.observe(open, self.env.now_ms());
+        history.unwritten.clear();
+        Ok(SourceWait {
+            absence: Absence::new(self.journal.clone(), self.shared_connections()),
+            history,
+            ledger,
+        })
     }
 
     /// The value of [`crate::family::Starting::why`] after a failed attempt to start the family.

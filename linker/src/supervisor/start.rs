@@ -25,6 +25,7 @@ use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, Side};
 use towpath_wire::client::Urgency;
 
+use super::failover::SourceWait;
 use super::hold::TargetGroups;
 use super::{Supervisor, adopt, watch};
 use crate::connectors::Connectors;
@@ -86,6 +87,7 @@ impl Supervisor {
     async fn start_until_it_runs(self: &Arc<Self>, name: &str, stop: &CancellationToken, turns: &RwLock<()>) {
         let mut delays = RetryPolicy::FOREVER.delays(&self.env);
         let creator = Arc::<TopicCreator>::default();
+        let mut wait = None;
         loop {
             let guard = self.locks.acquire(name).await;
             let Ok(record) = self.families.record_of(name) else { return };
@@ -100,7 +102,7 @@ impl Supervisor {
                     tracing::info!(family = name, "the migration has ended");
                     return;
                 }
-                Ok(false) => Box::pin(self.try_start(record, creator.clone(), turns)).await,
+                Ok(false) => Box::pin(self.try_start(record, creator.clone(), turns, &mut wait)).await,
                 Err(error) => Err(error),
             };
             match started {
@@ -112,7 +114,8 @@ impl Supervisor {
                 Err(error) => {
                     tracing::info!(family = name, %error, "cannot start the link yet; retrying");
                     let why = self.reason_to_wait(name, &error);
-                    let starting = Starting { why, stop: stop.clone() };
+                    let absence = wait.as_ref().map(SourceWait::seen).unwrap_or_default();
+                    let starting = Starting { why, stop: stop.clone(), absence };
                     self.families.set_starting(name, starting);
                 }
             }
@@ -129,8 +132,9 @@ impl Supervisor {
         record: FamilyRecord,
         creator: Arc<TopicCreator>,
         turns: &RwLock<()>,
+        wait: &mut Option<SourceWait>,
     ) -> Result<Arc<Running>, LinkerError> {
-        let record = Box::pin(self.await_return(record)).await?;
+        let record = Box::pin(self.await_return(record, turns, wait)).await?;
         let clusters = self.connect(&record.linked).await?;
         let _turn = turns.write().await;
         self.start_on(clusters, &record, creator).await
@@ -143,7 +147,7 @@ impl Supervisor {
         record: &FamilyRecord,
         creator: Arc<TopicCreator>,
     ) -> Result<Arc<Running>, LinkerError> {
-        self.try_start(record.clone(), creator, &RwLock::new(())).await
+        self.try_start(record.clone(), creator, &RwLock::new(()), &mut None).await
     }
 
     async fn connect(&self, linked: &Linked) -> Result<Both<Cluster>, LinkerError> {

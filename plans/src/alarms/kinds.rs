@@ -170,6 +170,8 @@ alarm_kinds! {
     "A group's cluster deleted records before the group consumed them, and the other cluster still has them."
     JobOnInactiveSide "job_on_inactive_side" Critical, Migration, After(10 * MINUTE_MS), harms_records: true;
     "A consumer that uses `assign()` runs on the cluster where its group is inactive."
+    SourceStillServes "source_still_serves" Critical, Nothing, Resolved, harms_records: true;
+    "After a failover, or a completion without it, the source serves clients that the service cannot stop."
     OppositeMirrors "opposite_mirrors" Critical, Migration, After(10 * MINUTE_MS), harms_records: true;
     "Two linking services have mirrored in opposite directions, so a cluster may have duplicates."
     MovesHalted "moves_halted" Critical, Migration, Restart;

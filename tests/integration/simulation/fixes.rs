@@ -98,7 +98,7 @@ fn model_of(alarm: &Alarm) -> Option<Model> {
         MirrorHalted | TopicRecreated | Differences | DirectWritesLost | MovesHalted | KeysUncertain
         | KeysReordered => None,
         // These stop nothing, and only an owner can end them.
-        LateWrites | LateConsumer | SourceUnobserved => None,
+        LateWrites | LateConsumer | SourceUnobserved | SourceStillServes => None,
         // No client commits metadata.
         CommitMetadataDropped => None,
         // The clusters have no security.

@@ -83,9 +83,10 @@ fn alarm_notices(visit: &Visit, family: &Family) -> Vec<Notice> {
 /// What needs attention although it raises no alarm.
 pub(super) fn cautions(family: &Family) -> Vec<Notice> {
     let mut notices = Vec::new();
-    // An outage has an alarm, which says why the family cannot start.
+    // An outage has an alarm, and a failover a next step, which say why the family cannot start.
     if let Some(why) = &family.starting
         && family.status.outages.is_empty()
+        && !family.has_failed_over()
     {
         notices.push(Notice::new(Tone::Caution, format!("The family is not running yet: {why}")));
     }

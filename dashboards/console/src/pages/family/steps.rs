@@ -125,7 +125,13 @@ fn stages(visit: &Visit, family: &Family) -> Vec<Stage> {
     });
     let mut stages = vec![Stage {
         name: "Link",
-        note: if family.is_running { counted(status.topics.len(), "topic") } else { "starting".into() },
+        note: if family.is_running {
+            counted(status.topics.len(), "topic")
+        } else if family.has_failed_over() {
+            "failed over".into()
+        } else {
+            "starting".into()
+        },
         is_done: family.is_running || has_begun,
         next: (Verb::Diff, "Compare both sides", "wait until the link has started."),
     }];
