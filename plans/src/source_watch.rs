@@ -60,6 +60,10 @@ pub struct WatchedTopic {
     pub is_quiet: bool,
     /// Whether another family has taken this new topic over.
     pub is_excluded: bool,
+    /// Whether the family was completed without the source. The offsets that the target has are then unknown, so the
+    /// watch copies nothing, and only reports that the source has returned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_given_up: bool,
     pub last_write_ms: Option<i64>,
     /// The last direct write before the completion, if no producer has been seen on the target since.
     pub unmoved_write_ms: Option<i64>,
@@ -123,6 +127,10 @@ impl WatchedTopic {
     /// Its totals are zero, so that they replace earlier ones in the evidence.
     pub fn excluded() -> WatchedTopic {
         WatchedTopic { is_quiet: true, is_excluded: true, unread: Some(0), ..WatchedTopic::default() }
+    }
+
+    pub fn given_up() -> WatchedTopic {
+        WatchedTopic { is_quiet: true, is_given_up: true, ..WatchedTopic::default() }
     }
 
     pub fn uncopied(&self) -> u64 {
@@ -328,6 +336,23 @@ pub fn is_quiet(topics: &WatchedTopics) -> bool {
     topics.values().all(|topic| topic.is_quiet)
 }
 
+pub fn is_given_up(topics: &WatchedTopics) -> bool {
+    topics.values().any(|topic| topic.is_given_up)
+}
+
+/// The source has the topics of a family that was completed without it.
+pub fn returned_alarm(plan: &Plan) -> Alarm {
+    let (source, target) = (&plan.source, &plan.target);
+    let cause = format!(
+        "{source} serves the family's topics, although the family was completed without it; its consumers process records \
+         again, and none of its records reaches {target}"
+    );
+    let fix = Fix::with(FixAction::ReleaseFence.of(&plan.family), |command| {
+        format!("switch {source} off; or stop the family's clients there, and then run {command}")
+    });
+    Alarm::new(AlarmKind::SourceStillServes, cause, fix).of_cluster(source)
+}
+
 pub fn unobserved_alarm(plan: &Plan, failure: &WatchFailure) -> Alarm {
     let source = &plan.source;
     let cause = format!(
@@ -347,6 +372,10 @@ pub fn source_verdict(
     now_ms: i64,
 ) -> SourceVerdict {
     let (family, source) = (shell_word(&plan.family), &plan.source);
+    if is_given_up(topics) {
+        let summary = format!("the family was completed without {source}, so keep {source} switched off");
+        return SourceVerdict { can_switch_off: true, summary };
+    }
     let uncopied = topics.iter().filter(|(_, topic)| topic.uncopied() > 0);
     let uncopied = Vec::from_iter(uncopied.map(|(name, _)| name.as_str()));
     let remaining_ms = quiet_until_ms(topics) - now_ms;

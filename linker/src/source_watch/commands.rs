@@ -33,7 +33,7 @@ impl SourceWatches {
     /// # Errors
     /// Its source is not watched, so nothing distinguishes late writes from the link's own records.
     pub fn for_direct_writes(self: &Arc<Self>, family: &str) -> Result<Option<WatchCommands>, LinkerError> {
-        let commands = self.of_completed(family);
+        let commands = self.of_completed(family).filter(|commands| commands.0.counts_late_writes());
         let is_completed = self
             .journal
             .with(|recorded| recorded.families.get(family).is_some_and(FamilyRecord::is_completed));

@@ -8,7 +8,7 @@ use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::{Entry, FamilyRecord, Linked};
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::model::TopicSelector;
-use towpath_plans::source_watch::{WatchChange, WatchedTopic, WatchedTopics};
+use towpath_plans::source_watch::{WatchChange, WatchedTopic, WatchedTopics, is_given_up};
 use towpath_plans::transition::LinkState;
 use towpath_wire::client::ClientError;
 use uuid::Uuid;
@@ -57,7 +57,8 @@ impl Watch {
         topics: &mut WatchedTopics,
     ) -> Result<(), LinkerError> {
         let plan = &self.linked.plan;
-        if !plan.topics.iter().any(|selector| matches!(selector, TopicSelector::Pattern(_))) {
+        let has_pattern = plan.topics.iter().any(|selector| matches!(selector, TopicSelector::Pattern(_)));
+        if !has_pattern || is_given_up(topics) {
             return Ok(());
         }
         let listed =

@@ -25,7 +25,7 @@ use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_plans::evidence::{Actor, Body};
-use towpath_plans::source_watch::{WatchedTopics, is_quiet, quiet_until_ms};
+use towpath_plans::source_watch::{WatchedTopics, is_given_up, is_quiet, quiet_until_ms};
 use towpath_plans::transition::{GroupMove, GroupState};
 
 use self::status::Observed;
@@ -114,7 +114,7 @@ impl SourceWatches {
     }
 
     fn refresh_for(self: &Arc<Self>, family: &str, purpose: Purpose) -> BoxFuture<'static, ()> {
-        let watch = self.watch_of(family).filter(|watch| watch.topics().is_some());
+        let watch = self.watch_of(family).filter(|watch| watch.counts_late_writes());
         Box::pin(async move {
             if let Some(watch) = watch
                 && let Err(error) = watch.refresh(purpose).await
@@ -237,6 +237,10 @@ impl Watch {
     /// `None` while only single groups are completed, and after the watch has ended.
     fn topics(&self) -> Option<WatchedTopics> {
         self.with_record(|record| record.source_watch.clone()).flatten()
+    }
+
+    fn counts_late_writes(&self) -> bool {
+        self.topics().is_some_and(|topics| !is_given_up(&topics))
     }
 
     async fn cluster(&self, side: Side) -> Result<Cluster, LinkerError> {

@@ -9,7 +9,8 @@ use towpath_plans::alarms::{Alarm, AlarmKind, StartTimes};
 use towpath_plans::evidence::{Body, TopicLateWrites};
 use towpath_plans::model::format_count;
 use towpath_plans::source_watch::{
-    COPYING_MS_MIN, SourceObserved, WatchFailure, is_quiet, quiet_until_ms, source_verdict, unobserved_alarm,
+    COPYING_MS_MIN, SourceObserved, WatchFailure, is_given_up, is_quiet, quiet_until_ms, returned_alarm,
+    source_verdict, unobserved_alarm,
 };
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
@@ -26,6 +27,8 @@ pub(super) struct Observed {
     pub at_ms: Option<i64>,
     /// Why the last poll of the topics has failed.
     pub failure: Option<WatchFailure>,
+    /// Whether the last successful poll has found a topic that was given up.
+    pub has_given_up_topic: bool,
     /// The first offset of each partition that could not be counted yet.
     pub undecided: BTreeMap<TopicPartition, i64>,
     /// By topic.
@@ -141,7 +144,7 @@ impl Watch {
             can_switch_off: verdict.can_switch_off,
             summary: verdict.summary,
             quiet_until_ms: quiet_until_ms(&topics),
-            observed_ms: observed.at_ms,
+            observed_ms: observed.at_ms.filter(|_| !is_given_up(&topics)),
             late_writes: late_writes.collect(),
             held_groups: held_groups.collect(),
         })
@@ -164,6 +167,9 @@ impl Watch {
         }
         if !is_quiet(&topics) && !self.clusters.is_unconfigured(&self.linked.source_cluster_id) {
             alarms.extend(observed.failure.as_ref().map(|failure| unobserved_alarm(plan, failure)));
+        }
+        if observed.has_given_up_topic && observed.failure.is_none() && is_given_up(&topics) {
+            alarms.push(returned_alarm(plan));
         }
         let redeploy =
             format!("stop that application, or redeploy it with the bootstrap.servers of {target}");

@@ -90,9 +90,11 @@ impl Watch {
         let names = self.topic_names(topics);
         let seen = self.describe_topics(&source, Side::Source, &names).await?;
         let (mut ids, mut undecided, mut replaced) = (Vec::new(), Vec::new(), 0);
+        let mut has_given_up_topic = false;
         for name in &names {
             let topic = topics.get_mut(name);
             match (seen.get(name), topic) {
+                (Some(_), Some(topic)) if topic.is_given_up => has_given_up_topic = true,
                 (Some(&(id, partitions)), Some(topic)) => {
                     topic.observe(id, partitions);
                     ids.extend((0..partitions as i32).map(|index| TopicPartition::new(name.as_str(), index)));
@@ -160,6 +162,7 @@ impl Watch {
         }
         let mut observed = self.observed.lock();
         observed.at_ms = Some(began_ms);
+        observed.has_given_up_topic = has_given_up_topic;
         observed.read_failures = read_failures;
         observed.undecided = undecided.into_iter().collect();
         Ok(source)

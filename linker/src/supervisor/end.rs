@@ -11,6 +11,7 @@ use towpath_linker_groups::route::{TargetGroup, check_none_forwarded, held};
 use towpath_plans::Side;
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::model::GroupPlan;
+use towpath_plans::source_watch::{WatchChange, WatchedTopics};
 use towpath_plans::transition::{
     GroupMove, GroupState, LinkEvent, LinkRecord, ProducersMove, ProducersState, link_transition,
 };
@@ -47,7 +48,7 @@ impl Supervisor {
     }
 
     /// Journals that the groups and `topics` of a stopped family are completed, wherever they are.
-    /// [`Supervisor::resume_completion`] does the rest.
+    /// [`Supervisor::resume_completion`] does the rest. The source is watched unless `watched` is empty.
     ///
     /// # Errors
     /// The journal or the store fails.
@@ -55,6 +56,7 @@ impl Supervisor {
         &self,
         record: &FamilyRecord,
         topics: Vec<String>,
+        watched: WatchedTopics,
         ledger: &Ledger,
         actor: &Actor,
         because: &str,
@@ -85,6 +87,10 @@ impl Supervisor {
             topics,
             ..record.producers.clone().unwrap_or_else(|| ProducersMove::new(family))
         })));
+        if !watched.is_empty() {
+            entries
+                .push(Entry::SourceWatch { family: family.to_owned(), change: WatchChange::Begun(watched) });
+        }
         self.journal.append(Entry::Together(entries)).await?;
         if !changes.is_empty() {
             ledger.record_signed(Some(actor.clone()), changes).await?;

@@ -9,6 +9,7 @@ use towpath_linker_base::cluster::Cluster;
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::state::{FamilyRecord, Linked};
 use towpath_plans::evidence::{Actor, Body, Line};
+use towpath_plans::source_watch::WatchedTopics;
 use towpath_plans::transition::{GroupState, LinkState};
 use towpath_plans::{Plan, Side};
 
@@ -77,7 +78,8 @@ impl Supervisor {
         );
         tracing::warn!(family, "{sentence}");
         ledger.record_signed(None, vec![Body::Noted { sentence }]).await?;
-        self.force_completion(record, topics, &ledger, &completion.actor, BECAUSE).await?;
+        self.force_completion(record, topics, WatchedTopics::new(), &ledger, &completion.actor, BECAUSE)
+            .await?;
         Ok(true)
     }
 

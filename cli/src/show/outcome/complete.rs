@@ -20,7 +20,7 @@ pub fn groups(view: &ReceivedOperation, outcome: &GroupsCompletedOutcome, colour
 pub fn family(view: &ReceivedOperation) -> Vec<String> {
     vec![
         verdict(view, "the migration has ended; groups and producers are permanently on the target"),
-        "`towpath status` says when the source can be switched off. To create the report:\ntowpath evidence report"
+        "`towpath status` says whether the source is still needed. To create the report:\ntowpath evidence report"
             .to_owned(),
     ]
 }

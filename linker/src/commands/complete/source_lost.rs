@@ -16,6 +16,7 @@ use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::evidence::Body;
 use towpath_plans::gates::{Risk, quoted};
+use towpath_plans::source_watch::WatchedTopic;
 use towpath_plans::{OperationKind, Side};
 use towpath_wire::client::admin::open_producers;
 use towpath_wire::client::{Client, ClientConfig, TopicPartition};
@@ -242,7 +243,11 @@ impl SourceLost<'_> {
         let mut evidence = vec![requested(OperationKind::Complete, None, request, record.linked.plan_hash)];
         evidence.extend(notes.into_iter().map(|sentence| Body::Noted { sentence }));
         ledger.record_signed(Some(request.actor.clone()), evidence).await?;
-        service.supervisor.force_completion(&record, topics, &ledger, &request.actor, BECAUSE).await?;
+        let watched = topics.iter().map(|name| (name.clone(), WatchedTopic::given_up())).collect();
+        service
+            .supervisor
+            .force_completion(&record, topics, watched, &ledger, &request.actor, BECAUSE)
+            .await?;
         service.supervisor.resume_completion(&service.record_of(family)?).await.map(drop)
     }
 }
