@@ -10,17 +10,17 @@ use bytes::Bytes;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use serde_json::json;
 use towpath_api::outcome::FailoverOutcome;
-use towpath_api::{OperationView, Outcome, Request, exit};
+use towpath_api::{FamilyStatus, OperationView, Outcome, Request, exit};
 use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
 use towpath_linker::status;
 use towpath_plans::Side;
-use towpath_plans::alarms::AlarmKind;
+use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::failover::Failover;
 use towpath_plans::gates::Risk;
 use towpath_plans::source_watch::WatchedPartition;
 use towpath_plans::transition::MoveKind;
-use towpath_tests::estate::cluster::Cluster;
+use towpath_tests::estate::cluster::{Cluster, Rules};
 use towpath_tests::estate::{
     FAMILY, GROUP, LIMIT, TOPIC, assert_done, commit_offset, open_service, partition, request, serve_in,
     service_config, topic,
@@ -29,7 +29,8 @@ use towpath_tests::mirroring::produce;
 use towpath_tests::transactional::{Producer, Protocol};
 use towpath_tests::wait;
 use towpath_wire::client::admin::{
-    NewTopic, OffsetSpec, create_topic, delete_topics, list_offset, offset_fetch_all, read_batches,
+    NewTopic, OffsetSpec, create_topic, delete_records, delete_topics, describe_groups, list_offset,
+    offset_fetch_all, read_batches,
 };
 use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::private::{GroupOp, LinkGroupRequest};
@@ -132,6 +133,12 @@ impl Sites {
         failover
     }
 
+    /// Waits for a status of the family while its source is away.
+    async fn await_absence(&self, what: &str, is_reached: impl Fn(&FamilyStatus) -> bool) -> FamilyStatus {
+        let status = async || Ok(self.service.failed_over_family(FAMILY, &[]).filter(&is_reached));
+        wait::until(what, LIMIT, status).await.unwrap()
+    }
+
     async fn copy_strays(&self, request: &Request) -> u64 {
         let ended = self.service.copy_strays(FAMILY, request).await.unwrap().ended().await;
         let Some(Outcome::StraysCopy(outcome)) = &ended.outcome else { panic!("{ended:#?}") };
@@ -144,14 +151,9 @@ impl Sites {
         begun.await.unwrap().ended().await
     }
 
-    async fn roll_back_group(&self) -> OperationView {
+    async fn move_group(&self, kind: MoveKind) -> OperationView {
         let request = Request { accept_outage: true, ..request() };
-        self.service
-            .move_groups(MoveKind::Rollback, FAMILY, Some(GROUP), &request)
-            .await
-            .unwrap()
-            .ended()
-            .await
+        self.service.move_groups(kind, FAMILY, Some(GROUP), &request).await.unwrap().ended().await
     }
 
     /// Waits until both clusters have each of `count` records once.
@@ -244,7 +246,7 @@ async fn assert_the_tail_returns(kind: Target) {
     member.await_delivered(130).await;
     assert_eq!(member.stop().await, Vec::from_iter(100..230));
     assert_done(&sites.roll_back_producers().await);
-    assert_done(&sites.roll_back_group().await);
+    assert_done(&sites.move_group(MoveKind::Rollback).await);
     assert_eq!(produce(&sites.source.client, &partition(), 5).await.unwrap(), 230);
     assert_done(&sites.service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
     sites.await_same_records(235).await;
@@ -300,6 +302,89 @@ async fn a_source_that_serves_only_its_groups_fails_over_at_their_current_offset
     sites.source.rules.lock().hides_offsets = false;
     assert_eq!(sites.return_source().await.uncopied_records(), 0);
     assert_done(&sites.roll_back_producers().await);
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_clients_of_a_half_dead_source_raise_alarms_and_are_held_as_soon_as_possible() {
+    let sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    let forgotten = Member::join(&sites.source, "forgotten", "range", &[TOPIC]).await;
+    forgotten.await_delivered(60).await;
+    sites.source.rules.lock().hides_commits = true;
+    sites.fail_over(request()).await;
+    let is_of_group = |alarm: &Alarm| alarm.subject.group.as_deref() == Some(GROUP);
+    let status =
+        sites.await_absence("the group's alarm", |it| it.alarm_details.iter().any(is_of_group)).await;
+    assert_eq!(status.alarm_details[0].kind, AlarmKind::SourceStillServes);
+
+    produce(&sites.source.client, &partition(), 5).await.unwrap();
+    let is_of_topic = |alarm: &Alarm| alarm.subject.topic.as_deref() == Some(TOPIC);
+    sites.await_absence("the topic's alarm", |it| it.alarm_details.iter().any(is_of_topic)).await;
+    produce(&sites.target.client, &partition(), 8).await.unwrap();
+    let synced = sites.offset_on_target(GROUP).await.unwrap();
+    let lag = |status: &FamilyStatus| status.groups[0].positions.first().and_then(|at| at.lag_messages);
+    sites.await_absence("the lag on the target", |it| lag(it) == Some(108 - synced)).await;
+
+    *sites.source.rules.lock() = Rules { hides_offsets: true, ..Rules::default() };
+    let status = sites.await_absence("the hold", |it| it.groups[0].record.fence.is_some()).await;
+    assert!(status.failover.unwrap().returned_ms.is_none());
+    let mut groups = describe_groups(&sites.source.client, &[GROUP]).await.unwrap();
+    let members = groups.remove(GROUP).unwrap().unwrap().members;
+    assert!(members.iter().all(|member| member.assigned.is_empty()), "{members:#?}");
+
+    sites.source.rules.lock().hides_offsets = false;
+    assert_eq!(sites.return_source().await.uncopied_records(), 5);
+    assert_eq!(sites.copy_strays(&request()).await, 5);
+    sites.await_same_records(113).await;
+    assert!(forgotten.stop().await.iter().all(|offset| *offset < 105));
+    let evidence = sites.service.family(FAMILY).unwrap().link.ledger.bundle().await.unwrap();
+    assert!(evidence.contains("has grown on legacy") && evidence.contains("cannot be held on legacy"));
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_returns_after_a_completion_without_it_raises_an_alarm() {
+    let sites = Sites::start(Target::Kafka, &[GROUP]).await;
+    sites.lose_source();
+    sites.fail_over(request()).await;
+    let accepted = request().allowing(Risk::SourceLost);
+    assert_done(&sites.service.complete_family(FAMILY, &accepted).await.unwrap().ended().await);
+    let alarms = |sites: &Sites| sites.service.ended_family(FAMILY, &[]).unwrap().alarm_details;
+    assert_eq!(alarms(&sites), []);
+
+    sites.service.close().await;
+    sites.source.rules.lock().closes_connections = false;
+    produce(&sites.source.client, &partition(), 5).await.unwrap();
+    let sites = sites.restarted().await;
+    let alarm = wait::until("the alarm", LIMIT, async || Ok(alarms(&sites).pop())).await.unwrap();
+    assert_eq!(alarm.kind, AlarmKind::SourceStillServes);
+    assert!(sites.service.copy_strays(FAMILY, &request()).await.is_err());
+    assert_done(&sites.service.release_watch(FAMILY, None, &request()).unwrap().ended().await);
+    assert_eq!(alarms(&sites), []);
+    assert_eq!(values(&sites.target.client, &partition()).await.len(), 100);
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_redeliveries_in_a_used_topic_are_counted_in_the_offsets_of_the_source() {
+    let sites = Sites::start(Target::Kafka, &[]).await;
+    let mut producer = Producer::new(&sites.source.client, "orders", Protocol::V1, Duration::from_secs(600));
+    producer.init().await.unwrap();
+    producer.send(&BTreeMap::from([(partition(), vec![(Bytes::new(), Bytes::new())])])).await.unwrap();
+    producer.commit().await.unwrap();
+    produce(&sites.source.client, &partition(), 20).await.unwrap();
+    let plan = format!(
+        "family: readers\nsource: legacy\ntarget: new\ntopics: []\nuses: [{TOPIC}]\ngroups: [{GROUP}]\nlink: {{ sync_interval: 200ms }}\n"
+    );
+    commit_offset(&sites.source.client, GROUP, TOPIC, 110).await;
+    assert_done(&sites.service.link("readers.yaml", &plan, &request()).await.unwrap().ended().await);
+    // The target lacks the transaction's marker.
+    sites.commit_and_sync(GROUP, 110, 109).await;
+    let dry_run = Request { dry_run: true, ..request() }.allowing(Risk::SourceLost);
+    let ended =
+        sites.service.move_groups(MoveKind::Cutover, "readers", None, &dry_run).await.unwrap().ended().await;
+    let Some(Outcome::Failover(outcome)) = ended.outcome else { panic!("{ended:#?}") };
+    assert_eq!(outcome.failover.groups[0].repeated_offsets, Some(0));
     sites.stop().await;
 }
 
@@ -400,16 +485,17 @@ async fn an_application_resumes_before_its_unmirrored_output_which_is_never_copi
     let returned = sites.return_source().await;
     assert!(returned.summary().contains("20 computed again"), "{}", returned.summary());
     assert_eq!(sites.copy_strays(&request()).await, 0);
-    for blocked in [sites.roll_back_group().await, sites.roll_back_producers().await] {
+    for blocked in [sites.move_group(MoveKind::Rollback).await, sites.roll_back_producers().await] {
         assert!(problem(&blocked).contains("has computed again"), "{blocked:#?}");
     }
     assert_eq!(sites.copy_strays(&request().allowing(Risk::DualWrites)).await, 20);
     sites.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_has_reassigned_mirrored_offsets_halts_and_its_new_records_are_copied() {
-    let mut sites = Sites::start(Target::Bundled, &[GROUP]).await;
+/// The source returns without its last 10 mirrored records, and producers write `written` others before the service
+/// starts.
+async fn with_reassigned_offsets(kind: Target, written: usize) -> Sites {
+    let mut sites = Sites::start(kind, &[GROUP]).await;
     let data = sites.folder.path().join("source");
     let earlier = sites.folder.path().join("earlier");
     sites.source = sites.source.restarted(&data, || copy_folder(&data, &earlier)).await;
@@ -422,8 +508,63 @@ async fn a_source_that_has_reassigned_mirrored_offsets_halts_and_its_new_records
     sites.service.close().await;
 
     sites.source = sites.source.restarted(&earlier, || ()).await;
-    produce(&sites.source.client, &partition(), 15).await.unwrap();
+    produce(&sites.source.client, &partition(), written).await.unwrap();
+    sites
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reassigned_offsets_are_found_although_the_target_has_deleted_their_records() {
+    let sites = with_reassigned_offsets(Target::Kafka, 15).await;
+    let deleted = delete_records(&sites.target.client, &[(partition(), 110)]).await.unwrap();
+    assert!(deleted.values().all(Result::is_ok), "{deleted:?}");
     let sites = sites.restarted().await;
+    assert!(!sites.return_source().await.are_tails_counted());
+    assert_eq!(sites.service.family(FAMILY).unwrap().link.mirror.lost_at_return(&partition()), Some(100));
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_check_of_a_source_that_is_still_too_short_keeps_its_first_lost_offset() {
+    let sites = with_reassigned_offsets(Target::Bundled, 4).await.restarted().await;
+    sites.return_source().await;
+    let mirror = sites.service.family(FAMILY).unwrap().link.mirror.clone();
+    mirror.check_for_loss(&[partition()]).await.unwrap();
+    assert_eq!(mirror.lost_at_return(&partition()), Some(100));
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_that_the_source_has_lost_are_not_blamed_on_a_client() {
+    let mut sites = Sites::start(Target::Bundled, &[GROUP]).await;
+    assert_done(&sites.move_group(MoveKind::Cutover).await);
+    let await_commit = async |sites: &Sites, offset| {
+        commit_offset(&sites.target.client, GROUP, TOPIC, offset).await;
+        let on_source = async || {
+            let committed = offset_fetch_all(&sites.source.client, GROUP, false).await?;
+            Ok(committed.get(&partition()).filter(|at| at.offset == offset).map(drop))
+        };
+        wait::until("the commit on the source", LIMIT, on_source).await.unwrap();
+    };
+    await_commit(&sites, 50).await;
+    let (data, earlier) = (sites.folder.path().join("source"), sites.folder.path().join("earlier"));
+    sites.source = sites.source.restarted(&data, || copy_folder(&data, &earlier)).await;
+    await_commit(&sites, 60).await;
+    await_commit(&sites, 70).await;
+    sites.lose_source();
+    sites.fail_over(request()).await;
+    sites.source = sites.source.restarted(&earlier, || ()).await;
+    sites.return_source().await;
+    await_commit(&sites, 80).await;
+    let alarms = status::family(&sites.service.family(FAMILY).unwrap()).alarm_details;
+    let blames_client =
+        |alarm: &Alarm| matches!(alarm.kind, AlarmKind::JobOnInactiveSide | AlarmKind::ConsumedWhileInactive);
+    assert!(!alarms.iter().any(blames_client), "{alarms:#?}");
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_has_reassigned_mirrored_offsets_halts_and_its_new_records_are_copied() {
+    let sites = with_reassigned_offsets(Target::Bundled, 15).await.restarted().await;
     assert!(!sites.return_source().await.are_tails_counted());
     let status = status::family(&sites.service.family(FAMILY).unwrap());
     let halt =
@@ -432,7 +573,10 @@ async fn a_source_that_has_reassigned_mirrored_offsets_halts_and_its_new_records
         halt.reason.contains("offsets 100 to 109 are lost") && halt.fix.contains("--accept diff"),
         "{halt:?}"
     );
-    assert_eq!(sites.copy_strays(&request()).await, 0);
+    // The watch counts these records, so the evidence must not keep them as a lost tail.
+    assert_eq!(status.failover.unwrap().uncopied_records(), 0);
+    let copy = sites.service.copy_strays(FAMILY, &request()).await.unwrap().ended().await;
+    assert!(problem(&copy).contains("copied only after the completion"), "{copy:#?}");
     let accepted = request().allowing(Risk::Diff).allowing(Risk::MembersReady);
     assert_done(&sites.service.complete_family(FAMILY, &accepted).await.unwrap().ended().await);
     let is_copied =

@@ -22,8 +22,8 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, CreatePartitionsResponse, CreateTopicsRequest,
     CreateTopicsResponse, DeleteRecordsRequest, DescribeGroupsResponse, EndTxnResponse, FetchRequest,
     FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, JoinGroupRequest,
-    JoinGroupResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse, ProduceRequest,
-    ProduceResponse, ProducerId, ResponseHeader, TopicName, WriteTxnMarkersRequest,
+    JoinGroupResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse, OffsetFetchResponse,
+    ProduceRequest, ProduceResponse, ProducerId, ResponseHeader, TopicName, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -84,6 +84,8 @@ pub struct Rules {
     pub denies_fetches: bool,
     /// ListOffsets fails for every partition.
     pub hides_offsets: bool,
+    /// OffsetFetch fails for every group.
+    pub hides_commits: bool,
     /// The number of topics in each ListOffsets request for log end offsets.
     pub log_end_requests: Vec<usize>,
     /// The delay of each request.
@@ -551,6 +553,15 @@ impl Relay {
                     partition.base_offset = rules.acknowledges_at.unwrap_or(partition.base_offset);
                 }
             }),
+            Some(ApiKey::OffsetFetch) if rules.hides_commits => {
+                edited(frame, version, |response: &mut OffsetFetchResponse| {
+                    let code = ResponseError::UnknownServerError.code();
+                    if response.groups.is_empty() {
+                        response.error_code = code;
+                    }
+                    response.groups.iter_mut().for_each(|group| group.error_code = code);
+                })
+            }
             Some(ApiKey::DescribeGroups) => {
                 edited(frame, version, |response: &mut DescribeGroupsResponse| {
                     for group in &mut response.groups {

@@ -15,9 +15,10 @@ use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
 use towpath_linker::status;
 use towpath_plans::alarms::{Alarm, AlarmKind, FixAction, Severity};
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::estate::cluster::Cluster;
-use towpath_tests::estate::{Estate, commit_offset, serve_in, service_config};
+use towpath_tests::estate::{Estate, commit_offset, open_service, serve_in, service_config};
 use towpath_tests::mirroring::{broker, produce};
 use towpath_tests::transactional::{Producer, Protocol};
 use towpath_tests::wait;
@@ -287,6 +288,17 @@ async fn a_rejected_login_is_found_although_the_connections_stay_open_and_its_fi
 
     std::fs::write(&password, PASSWORD).unwrap();
     ended(&service, is_rejection).await;
+
+    // If nobody can correct the login, the applications continue on the target.
+    std::fs::write(&password, "outdated").unwrap();
+    service.close().await;
+    drop(service);
+    let service = open_service(&std::fs::read_to_string(folder.path().join("service.yaml")).unwrap()).await;
+    let failover = request().allowing(Risk::SourceLost);
+    let ended = service.move_groups(MoveKind::Cutover, FAMILY, None, &failover).await.unwrap().ended().await;
+    assert_eq!(ended.exit_code, Some(exit::DONE), "{ended:#?}");
+    let failover = service.failed_over_family(FAMILY, &[]).unwrap().failover.unwrap();
+    assert!(failover.switched_ms.is_some(), "{failover:#?}");
     service.close().await;
     target.stop().await;
     source.stop().await;
