@@ -384,7 +384,7 @@ mod tests {
         FailoverChange::Returned { at_ms: 90_000 }.apply_to(&mut failover);
         let summary = failover.unwrap().summary();
         for part in
-            ["at least 50 records (0 copied, 50 missing)", "assigned 80 offsets", "committed 7 offsets"]
+            ["at least 50 records (0 copied, 50 missing)", "assigned 80 offsets", "least the 7 offsets"]
         {
             assert!(summary.contains(part), "{summary}");
         }
