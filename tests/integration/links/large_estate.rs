@@ -8,6 +8,7 @@ use futures::future::{join_all, try_join_all};
 use towpath_api::exit;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
+use towpath_linker_base::cluster::Cluster;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{broker, connect, produce};
@@ -119,21 +120,25 @@ async fn concurrent_checks_share_their_requests_and_a_later_check_sees_a_new_top
     for family in 0..FAMILIES {
         create(&format!("t{family}-a"), 1).await;
     }
+
+    // The service lists the groups too, so it starts after this count.
+    let (id, config) = (client.cluster_id(), client.config().clone());
+    let cluster = Cluster { name: "legacy".into(), id, client: client.clone(), config };
+    let survey = GroupSurvey::default();
+    let before = requests(&source, "ListGroups").await;
+    join_all((0..FAMILIES).map(|_| survey.refresh(&cluster, Denied::Retry))).await;
+    assert_eq!(
+        requests(&source, "ListGroups").await - before,
+        2,
+        "the first caller's, and one for all that came later"
+    );
+
     let service = serve(folder.path(), &source, &target).await;
     let plans = Vec::from_iter((0..FAMILIES).map(|family| plan(family, family)));
 
     let checked = try_join_all(plans.iter().map(|plan| service.check("plan.yaml", plan, &[]))).await.unwrap();
     let listings = BTreeSet::from_iter(checked.iter().map(|it| Arc::as_ptr(&it.listings.source)));
     assert!(listings.len() <= FAMILIES / 2, "{} listings", listings.len());
-
-    let survey = GroupSurvey::default();
-    let before = requests(&source, "ListGroups").await;
-    join_all(checked.iter().map(|it| survey.refresh(&it.source, Denied::Retry))).await;
-    assert_eq!(
-        requests(&source, "ListGroups").await - before,
-        2,
-        "the first caller's, and one for all that came later"
-    );
 
     create("t0-b", 1).await;
     assert_eq!(service.check("plan.yaml", &plans[0], &[]).await.unwrap().topics, ["t0-a", "t0-b"]);
