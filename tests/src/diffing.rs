@@ -131,7 +131,9 @@ pub fn comparison_of(source: &Cluster, target: &Cluster) -> Result<Comparison> {
     })?)
 }
 
-async fn cluster(name: &str, bootstrap: &str) -> Result<Cluster> {
+/// # Errors
+/// The cluster does not respond.
+pub async fn cluster(name: &str, bootstrap: &str) -> Result<Cluster> {
     let client = connect(bootstrap).await?;
     let config = ClientConfig::plaintext(bootstrap);
     Ok(Cluster { name: name.to_owned(), id: client.cluster_id(), client, config })

@@ -8,11 +8,10 @@ use futures::future::{join_all, try_join_all};
 use towpath_api::exit;
 use towpath_broker::{Broker, BrokerConfig};
 use towpath_env::Env;
-use towpath_linker_base::cluster::Cluster;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::transition::MoveKind;
 use towpath_tests::mirroring::{broker, connect, produce};
-use towpath_tests::{daemon, wait};
+use towpath_tests::{daemon, diffing, wait};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, NewTopic, create_topic, offset_commit};
 
@@ -122,11 +121,11 @@ async fn concurrent_checks_share_their_requests_and_a_later_check_sees_a_new_top
     }
 
     // The service lists the groups too, so it starts after this count.
-    let (id, config) = (client.cluster_id(), client.config().clone());
-    let cluster = Cluster { name: "legacy".into(), id, client: client.clone(), config };
+    let address = source.address().to_string();
+    let callers = try_join_all((0..FAMILIES).map(|_| diffing::cluster("legacy", &address))).await.unwrap();
     let survey = GroupSurvey::default();
     let before = requests(&source, "ListGroups").await;
-    join_all((0..FAMILIES).map(|_| survey.refresh(&cluster, Denied::Retry))).await;
+    join_all(callers.iter().map(|cluster| survey.refresh(cluster, Denied::Retry))).await;
     assert_eq!(
         requests(&source, "ListGroups").await - before,
         2,
