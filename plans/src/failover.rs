@@ -58,9 +58,25 @@ pub struct Boundary {
     /// The source's last observed end offset, which is a lower bound; null if none was observed.
     #[schema(required)]
     pub observed_end: Option<i64>,
+    /// Absent until the target serves the clients, and if the target had no mirrored record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_record: Option<RecordIdentity>,
     /// Null until the source has returned.
     #[schema(required)]
     pub tail: Option<Tail>,
+}
+
+/// Identifies a mirrored record on the returned source, even if the target has removed its copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordIdentity {
+    /// The record's offset on the source.
+    pub source_offset: i64,
+    /// The CRC-32C of the key, the value and the headers, each with its length.
+    pub checksum: u32,
+    /// The copy's timestamp, in milliseconds since the epoch.
+    pub timestamp_ms: i64,
+    /// False if the target has replaced the timestamp.
+    pub has_create_time: bool,
 }
 
 /// The records of one partition that only the source had when it returned.
@@ -110,7 +126,8 @@ pub struct FailedOverGroup {
 #[serde(rename_all = "snake_case")]
 pub enum FailoverChange {
     Decided(Box<Failover>),
-    /// Replaces all boundaries: before the switch if a last mirrored batch has arrived, and later with their tails.
+    /// Replaces all boundaries: before the switch if a last mirrored batch has arrived, and later with their last
+    /// records and their tails.
     Boundaries(Vec<Boundary>),
     Switched {
         at_ms: i64,
@@ -203,7 +220,8 @@ impl Failover {
 
     fn tail_summary(&self) -> String {
         if self.boundaries.iter().any(|boundary| boundary.tail.is_none()) {
-            return "the tail, which only the source has, is unknown until the link resumes".into();
+            return "the tail, which only the source has, is unknown, because the link has not resumed"
+                .into();
         }
         let total = |count: fn(&Tail) -> u64| self.tails().map(count).fold(0, u64::saturating_add);
         let records = total(|tail| tail.records);
@@ -358,6 +376,7 @@ mod tests {
             target_offset: 100,
             stable_offset: 100,
             observed_end: Some(100),
+            last_record: None,
             tail: None,
         };
         let mut failover = Some(Failover {
@@ -369,7 +388,9 @@ mod tests {
             boundaries: vec![boundary.clone()],
             groups: vec![group(vec![resumed(0, 100)])],
         });
-        assert!(failover.as_ref().unwrap().summary().ends_with("is unknown until the link resumes"));
+        assert!(
+            failover.as_ref().unwrap().summary().ends_with("is unknown, because the link has not resumed")
+        );
 
         boundary.tail = Some(Tail {
             end: 150,

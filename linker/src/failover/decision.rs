@@ -19,7 +19,7 @@ use towpath_wire::client::admin::OffsetSpec;
 use super::entry;
 use super::source::SourceState;
 
-const READS_AT_ONCE: usize = 16;
+pub(super) const READS_AT_ONCE: usize = 16;
 
 /// What the target has of one partition.
 #[derive(Clone, Copy)]
@@ -135,6 +135,7 @@ impl Decision<'_> {
                     target_offset: log.end,
                     stable_offset: log.end,
                     observed_end: None,
+                    last_record: None,
                     tail: None,
                 });
             }
@@ -151,6 +152,7 @@ impl Decision<'_> {
             target_offset: log.end,
             stable_offset: log.stable,
             observed_end: self.source.ends.get(id).max(self.source.observed_ends.get(id)).copied(),
+            last_record: None,
             tail: None,
         };
         if !self.features.keeps_offsets {

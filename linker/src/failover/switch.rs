@@ -1,20 +1,21 @@
 //! Applies a failover's journal entry to the target. Every step is safe to repeat.
 
 use futures::future::try_join_all;
+use futures::{StreamExt, stream};
 use towpath_linker_base::cluster::{Cluster, TargetFeatures, offsets};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::evidence::Ledger;
 use towpath_linker_base::failpoint;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Entry, FamilyRecord};
-use towpath_linker_mirror::failover::{map_to_boundary, partition_of};
+use towpath_linker_mirror::failover::{map_to_boundary, partition_of, read_last_record};
 use towpath_linker_mirror::maps::{Both, Maps, OffsetMapping, incarnation};
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::failover::{Boundary, Failover, FailoverChange};
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, ProducersMove};
 use towpath_wire::client::admin::OffsetSpec;
 
-use super::decision::source_ends;
+use super::decision::{READS_AT_ONCE, source_ends};
 use super::entry;
 use super::groups::switch_group;
 use crate::producers::failover::{SwitchResult, fail_over_producers};
@@ -55,9 +56,14 @@ impl Switch<'_> {
         if has_new_boundaries && self.features.keeps_offsets {
             self.map_to_boundaries(&failover.boundaries).await?;
         }
+        self.add_last_records(&mut failover.boundaries).await;
         failover.switched_ms = Some(at_ms);
+        let changes =
+            [FailoverChange::Boundaries(failover.boundaries.clone()), FailoverChange::Switched { at_ms }];
         self.ledger.record_signed(actor, self.evidence(failover)).await?;
-        self.journal.append_with_others(entry(self.family(), FailoverChange::Switched { at_ms })).await
+        self.journal
+            .append_with_others(Entry::Together(changes.map(|it| entry(self.family(), it)).into()))
+            .await
     }
 
     fn family(&self) -> &str {
@@ -111,6 +117,21 @@ impl Switch<'_> {
             mapped.map_err(LinkerError::cluster(Side::Target, format!("read the end of {id}")))?;
         }
         self.maps.save().await
+    }
+
+    /// No client waits for this step. Without a last record, the service compares the target's copy at the return.
+    async fn add_last_records(&self, boundaries: &mut [Boundary]) {
+        let reads = boundaries.iter_mut().filter(|it| it.tail.is_none()).map(|it| self.add_last_record(it));
+        stream::iter(Vec::from_iter(reads)).buffer_unordered(READS_AT_ONCE).collect::<()>().await;
+    }
+
+    async fn add_last_record(&self, boundary: &mut Boundary) {
+        let id = partition_of(boundary);
+        let Some(mapping) = self.maps.get(&id) else { return };
+        match read_last_record(&self.target.client, boundary, &mapping).await {
+            Ok(last_record) => boundary.last_record = last_record,
+            Err(error) => tracing::info!(partition = %id, %error, "cannot read the last mirrored record"),
+        }
     }
 
     fn evidence(&self, failover: Failover) -> Vec<Body> {

@@ -11,6 +11,7 @@ use rdkafka::producer::{FutureProducer, FutureRecord};
 use serde_json::json;
 use towpath_api::outcome::FailoverOutcome;
 use towpath_api::{FamilyStatus, OperationView, Outcome, Request, exit};
+use towpath_env::Env;
 use towpath_linker::producers::Direct;
 use towpath_linker::service::Service;
 use towpath_linker::status;
@@ -28,6 +29,7 @@ use towpath_tests::estate::{
 use towpath_tests::mirroring::produce;
 use towpath_tests::transactional::{Producer, Protocol};
 use towpath_tests::wait;
+use towpath_wire::batch::BatchBuilder;
 use towpath_wire::client::admin::{
     NewTopic, OffsetSpec, create_topic, delete_records, delete_topics, describe_groups, list_offset,
     offset_fetch_all, read_batches,
@@ -156,6 +158,20 @@ impl Sites {
         self.service.move_groups(kind, FAMILY, Some(GROUP), &request).await.unwrap().ended().await
     }
 
+    async fn await_mirror(&self) {
+        let end = list_offset(&self.source.client, &partition(), OffsetSpec::Latest).await.unwrap().offset;
+        let mirrored = self.service.family(FAMILY).unwrap().link.mirror.partition(&partition()).unwrap();
+        let is_mirrored =
+            async || Ok((mirrored.replicator.positions().mirrored_to(Side::Source) == end).then_some(()));
+        wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    }
+
+    async fn await_records_on_target(&self, count: usize) {
+        let has_all =
+            async || Ok((values(&self.target.client, &partition()).await.len() == count).then_some(()));
+        wait::until("the records on the target", LIMIT, has_all).await.unwrap();
+    }
+
     /// Waits until both clusters have each of `count` records once.
     async fn await_same_records(&self, count: usize) {
         let on_source = wait::until("the write-back", LIMIT, async || {
@@ -272,9 +288,7 @@ async fn the_tail_returns_after_a_failover_to_a_kafka_cluster() {
 async fn a_service_that_starts_without_the_source_fails_over_from_an_outdated_offset_map() {
     let sites = Sites::start(Target::Kafka, &[GROUP]).await;
     produce(&sites.source.client, &partition(), 20).await.unwrap();
-    let is_mirrored =
-        async || Ok((values(&sites.target.client, &partition()).await.len() == 120).then_some(()));
-    wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    sites.await_records_on_target(120).await;
     sites.service.close().await;
     produce(&sites.source.client, &partition(), 7).await.unwrap();
     sites.lose_source();
@@ -399,9 +413,7 @@ async fn forward_into_the_tail(sites: &Sites) -> impl AsyncFn(&str) -> i64 + use
         producer.send(FutureRecord::<(), _>::to(TOPIC).payload(value), LIMIT).await.unwrap().offset
     };
     assert_eq!(send("mirrored").await, 100);
-    let is_mirrored =
-        async || Ok((values(&sites.target.client, &partition()).await.len() == 101).then_some(()));
-    wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    sites.await_records_on_target(101).await;
     sites.stall_mirror().await;
     assert_eq!(send("tail").await, 101);
     sites.lose_source();
@@ -492,35 +504,114 @@ async fn an_application_resumes_before_its_unmirrored_output_which_is_never_copi
     sites.stop().await;
 }
 
-/// The source returns without its last 10 mirrored records, and producers write `written` others before the service
-/// starts.
-async fn with_reassigned_offsets(kind: Target, written: usize) -> Sites {
+/// The source returns with its first 100 records, although the link has mirrored what `write` has added. The service
+/// is stopped.
+async fn with_shortened_source(kind: Target, write: impl AsyncFnOnce(&Client)) -> Sites {
     let mut sites = Sites::start(kind, &[GROUP]).await;
     let data = sites.folder.path().join("source");
     let earlier = sites.folder.path().join("earlier");
     sites.source = sites.source.restarted(&data, || copy_folder(&data, &earlier)).await;
-    produce(&sites.source.client, &partition(), 10).await.unwrap();
-    let is_mirrored =
-        async || Ok((values(&sites.target.client, &partition()).await.len() == 110).then_some(()));
-    wait::until("the mirror", LIMIT, is_mirrored).await.unwrap();
+    write(&sites.source.client).await;
+    sites.await_mirror().await;
     sites.lose_source();
     sites.fail_over(request()).await;
     sites.service.close().await;
-
     sites.source = sites.source.restarted(&earlier, || ()).await;
-    produce(&sites.source.client, &partition(), written).await.unwrap();
     sites
+}
+
+/// The source returns without its last 10 mirrored records, and producers write `written` others before the service
+/// starts.
+async fn with_reassigned_offsets(kind: Target, written: usize) -> Sites {
+    let write = async |source: &Client| _ = produce(source, &partition(), 10).await.unwrap();
+    let sites = with_shortened_source(kind, write).await;
+    if written > 0 {
+        produce(&sites.source.client, &partition(), written).await.unwrap();
+    }
+    sites
+}
+
+async fn abort(source: &Client) {
+    let mut producer = Producer::new(source, "orders", Protocol::V1, Duration::from_secs(600));
+    producer.init().await.unwrap();
+    producer.send(&BTreeMap::from([(partition(), vec![(Bytes::new(), Bytes::new())])])).await.unwrap();
+    producer.abort().await.unwrap();
+}
+
+/// Records whose timestamps are `ahead_ms` after the current time.
+fn events(count: usize, ahead_ms: i64) -> BatchBuilder {
+    let mut batch = BatchBuilder::new(0);
+    for _ in 0..count {
+        batch.append(Env::real().now_ms() + ahead_ms, None, Some(b"event"), &[]);
+    }
+    batch
+}
+
+async fn delete_copies(sites: &Sites, before: i64) {
+    let deleted = delete_records(&sites.target.client, &[(partition(), before)]).await.unwrap();
+    assert!(deleted.values().all(Result::is_ok), "{deleted:?}");
+}
+
+/// Starts the service, and returns the first offset that it reports as lost.
+async fn first_lost_offset(sites: Sites) -> Option<i64> {
+    let sites = sites.restarted().await;
+    let is_counted = sites.return_source().await.are_tails_counted();
+    let lost = sites.service.family(FAMILY).unwrap().link.mirror.lost_at_return(&partition());
+    assert_eq!(is_counted, lost.is_none());
+    sites.stop().await;
+    lost
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reassigned_offsets_are_found_although_the_target_has_deleted_their_records() {
     let sites = with_reassigned_offsets(Target::Kafka, 15).await;
-    let deleted = delete_records(&sites.target.client, &[(partition(), 110)]).await.unwrap();
-    assert!(deleted.values().all(Result::is_ok), "{deleted:?}");
-    let sites = sites.restarted().await;
-    assert!(!sites.return_source().await.are_tails_counted());
-    assert_eq!(sites.service.family(FAMILY).unwrap().link.mirror.lost_at_return(&partition()), Some(100));
-    sites.stop().await;
+    delete_copies(&sites, 110).await;
+    assert_eq!(first_lost_offset(sites).await, Some(100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reassigned_offsets_with_old_timestamps_make_every_record_without_a_copy_suspect() {
+    let sites = with_reassigned_offsets(Target::Kafka, 0).await;
+    sites.source.produce(events(15, -3_600_000)).await;
+    delete_copies(&sites, 110).await;
+    assert_eq!(first_lost_offset(sites).await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reassigned_offsets_are_found_although_the_source_has_compacted_the_last_one() {
+    let sites = with_reassigned_offsets(Target::Bundled, 9).await;
+    assert_eq!(produce(&sites.source.client, &partition(), 1).await.unwrap(), 109);
+    produce(&sites.source.client, &partition(), 5).await.unwrap();
+    sites.source.rules.lock().compacted.push(109);
+    assert_eq!(first_lost_offset(sites).await, Some(100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_reassigned_offsets_of_an_aborted_transaction_are_found() {
+    let sites = with_shortened_source(Target::Kafka, abort).await;
+    sites.source.produce(events(5, -3_600_000)).await;
+    assert_eq!(first_lost_offset(sites).await, Some(100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_whole_source_that_ends_with_an_aborted_transaction_does_not_halt() {
+    let sites = Sites::start(Target::Kafka, &[GROUP]).await;
+    abort(&sites.source.client).await;
+    sites.await_mirror().await;
+    sites.lose_source();
+    sites.fail_over(request()).await;
+    assert_eq!(first_lost_offset(sites).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_whole_source_with_future_timestamps_does_not_halt_after_the_target_has_deleted_its_copies() {
+    let sites = Sites::start(Target::Kafka, &[GROUP]).await;
+    sites.source.produce(events(1, 600_000)).await;
+    sites.await_records_on_target(101).await;
+    sites.lose_source();
+    sites.fail_over(request()).await;
+    delete_copies(&sites, 101).await;
+    assert_eq!(first_lost_offset(sites).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -579,9 +670,7 @@ async fn a_source_that_has_reassigned_mirrored_offsets_halts_and_its_new_records
     assert!(problem(&copy).contains("copied only after the completion"), "{copy:#?}");
     let accepted = request().allowing(Risk::Diff).allowing(Risk::MembersReady);
     assert_done(&sites.service.complete_family(FAMILY, &accepted).await.unwrap().ended().await);
-    let is_copied =
-        async || Ok((values(&sites.target.client, &partition()).await.len() == 125).then_some(()));
-    wait::until("the new records", LIMIT, is_copied).await.unwrap();
+    sites.await_records_on_target(125).await;
     sites.stop().await;
 }
 

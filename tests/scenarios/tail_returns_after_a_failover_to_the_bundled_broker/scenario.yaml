@@ -34,7 +34,7 @@ steps:
   - towpath: { run: "cutover --all --accept source-lost --reason INC-7", within_s: 60, says: ["already failed over"] }
   - produce: { on: target, topic: views, as: after, records: { count: 80, seed: 3, bytes_max: 200, now: true } }
   - await_consumer: { name: new, received: 80 }
-  - towpath: { run: "status views", says: ["failed over", "unknown until the link resumes"] }
+  - towpath: { run: "status views", says: ["failed over", "unknown, because the link has not resumed"] }
   - start: legacy
   - towpath: { run: "status views", within_s: 120, says: ["the tail has 50 records"] }
   - towpath: { run: "resume views" }
@@ -52,4 +52,4 @@ steps:
   - expect_topic: { on: target, topic: views, holds: *all, copied: [tail] }
   - expect_topic: { on: legacy, topic: views, holds: *all, copied: [after] }
   - towpath: { run: "diff views --anew" }
-  - towpath: { run: "evidence list views --json", says: ["unknown until the link resumes", "50 copied, 0 missing"] }
+  - towpath: { run: "evidence list views --json", says: ["unknown, because the link has not resumed", "50 copied, 0 missing"] }

@@ -286,29 +286,18 @@ impl Mirror {
         offset: i64,
         copy: i64,
     ) -> Result<bool, ClientError> {
-        Ok(self.compare_copy(id, side, offset, copy).await? == Some(true))
-    }
-
-    /// As [`Mirror::is_copy`], but `None` if one of the records was removed.
-    pub(crate) async fn compare_copy(
-        &self,
-        id: &TopicPartition,
-        side: Side,
-        offset: i64,
-        copy: i64,
-    ) -> Result<Option<bool>, ClientError> {
-        let Some((original, _)) = self.read_record(id, side, offset).await? else { return Ok(None) };
+        let Some((original, _)) = self.read_record(id, side, offset).await? else { return Ok(false) };
         let Some((mut copy, timestamp_type)) = self.read_record(id, side.other(), copy).await? else {
-            return Ok(None);
+            return Ok(false);
         };
         copy.offset = original.offset;
         if timestamp_type != TimestampType::CreateTime {
             copy.timestamp_ms = original.timestamp_ms;
         }
-        Ok(Some(copy == original))
+        Ok(copy == original)
     }
 
-    pub(crate) async fn read_record(
+    async fn read_record(
         &self,
         id: &TopicPartition,
         side: Side,

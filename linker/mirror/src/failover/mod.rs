@@ -4,18 +4,21 @@
 //! returns, its records after the boundary are unmapped, and are therefore direct writes. They are the tail, which
 //! only a command copies.
 
+mod lost_offsets;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
-use towpath_linker_base::error::{LinkerError, Side};
+use towpath_linker_base::error::Side;
 use towpath_plans::failover::{Boundary, Failover, Tail};
 use towpath_wire::batch::views;
-use towpath_wire::client::admin::{OffsetSpec, list_offset, read_batches};
+use towpath_wire::client::admin::read_batches;
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
+pub use self::lost_offsets::read_last_record;
 use crate::Mirror;
 use crate::maps::{Author, SharedOffsetMapping};
 use crate::strays::jobs::LogReader;
@@ -166,81 +169,6 @@ impl Mirror {
 
     pub(crate) fn has_failed_over(&self, id: &TopicPartition) -> bool {
         self.failover.tails.read().contains_key(id)
-    }
-
-    /// Halts the partition if its map is wrong, because a cluster has lost mirrored records. The family has failed over
-    /// at `failover_ms`.
-    ///
-    /// # Errors
-    /// A cluster does not respond.
-    pub async fn check_boundary(&self, boundary: &Boundary, failover_ms: i64) -> Result<(), LinkerError> {
-        let id = partition_of(boundary);
-        let Some(replicator) = self.partition(&id).map(|mirrored| mirrored.replicator) else { return Ok(()) };
-        let Some(mapping) = replicator.mapping() else { return Ok(()) };
-        if self.halt_if_lost(&replicator, &mapping.lock(), Side::Target) || boundary.tail.is_some() {
-            return Ok(());
-        }
-        let lost = Box::pin(self.first_lost(&id, mapping, boundary.source_offset, failover_ms)).await;
-        let lost =
-            lost.map_err(LinkerError::cluster(Side::Source, format!("compare the boundary of {id}")))?;
-        if let Some(from) = lost {
-            let mut mapping = mapping.lock();
-            let from = mapping.lost(Side::Source).map_or(from, |known| known.start.min(from));
-            mapping.set_lost(Side::Source, Some(from..boundary.source_offset));
-            self.maps.request_save();
-            let what = format!(
-                "offsets {from} to {} are lost, and newer records at these offsets are copied only after the completion",
-                boundary.source_offset - 1
-            );
-            self.halt_damaged(&replicator, Side::Source, &what);
-        }
-        Ok(())
-    }
-
-    /// The first offset before `boundary` that the source has lost. After a power failure, producers may already have
-    /// written other records there, so the records are compared.
-    async fn first_lost(
-        &self,
-        id: &TopicPartition,
-        mapping: &SharedOffsetMapping,
-        boundary: i64,
-        failover_ms: i64,
-    ) -> Result<Option<i64>, ClientError> {
-        let mut upper = list_offset(&self.source, id, OffsetSpec::LogEnd).await?.offset.min(boundary);
-        if self.differs_before(id, mapping, upper, failover_ms).await? {
-            let mut lower = mapping.lock().start().source;
-            while lower + 1 < upper {
-                let middle = lower.midpoint(upper);
-                if self.differs_before(id, mapping, middle, failover_ms).await? {
-                    upper = middle;
-                } else {
-                    lower = middle;
-                }
-            }
-            upper = lower;
-        }
-        Ok((upper < boundary).then_some(upper))
-    }
-
-    /// Whether the source's last mirrored record before `end` differs from its copy. False if the source has removed it.
-    async fn differs_before(
-        &self,
-        id: &TopicPartition,
-        mapping: &SharedOffsetMapping,
-        end: i64,
-        failover_ms: i64,
-    ) -> Result<bool, ClientError> {
-        let copy = mapping.lock().last_counterpart(Side::Source, end) - 1;
-        if copy < mapping.lock().start().target {
-            return Ok(false);
-        }
-        let Some(offset) = mapping.lock().record(Side::Target, copy) else { return Ok(false) };
-        if let Some(is_equal) = self.compare_copy(id, Side::Source, offset, copy).await? {
-            return Ok(!is_equal);
-        }
-        // During a long outage, the target's retention or compaction can remove the copy.
-        let original = self.read_record(id, Side::Source, offset).await?;
-        Ok(original.is_some_and(|(record, _)| record.timestamp_ms > failover_ms))
     }
 
     /// The first offset that the source had lost when it returned after a failover.
