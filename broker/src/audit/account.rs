@@ -233,7 +233,7 @@ fn classify(
         },
         ["wal-claims", _] => ("identities of WAL stores", None),
         ["identity", _] => ("identity of the store", None),
-        ["sources", _] => ("the addresses of source clusters", None),
+        ["sources", _] => ("what is known about source clusters", None),
         ["topic-use", _] => ("the topics that clients request", None),
         ["staging", _] if listed.old => orphan(name, listed),
         ["staging", _] => ("produce requests in transit between zones", None),

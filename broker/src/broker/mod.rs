@@ -469,7 +469,7 @@ async fn open(
         Groups::open(partitions.clone(), metadata.clone(), config.groups.clone(), env.clone(), registry)
             .map_err(bug)?;
     let handover = Arc::new(Handover::new(env.clone(), cluster.is_some().then(|| metadata.clone())));
-    let forwarding = Arc::new(Forwarding::open(&config, &metadata.image(), stores, &env)?);
+    let forwarding = Arc::new(Forwarding::open(&config, &metadata.image(), stores, &env).boxed().await?);
     let transactions = Transactions::open(
         partitions.clone(),
         cluster.clone(),

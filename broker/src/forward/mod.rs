@@ -23,8 +23,9 @@ mod listeners;
 mod permissions;
 mod pool;
 mod producers;
+mod restrictions;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -33,6 +34,7 @@ use futures::{FutureExt, StreamExt};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::protocol::StrBytes;
+use object_store::ObjectStore;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use towpath_env::{Env, Problem};
@@ -47,10 +49,11 @@ use self::gaps::Gaps;
 use self::identity::Identity;
 use self::leader::Leader;
 pub use self::lending::Bypass;
-use self::lending::{OpenResources, RestrictedResources};
+use self::lending::OpenResources;
 use self::pool::{ConnectionPool, Usage};
 use self::producers::RecentProducers;
 pub use self::producers::Write;
+use self::restrictions::RestrictedResources;
 use crate::background::Background;
 use crate::config::{BrokerConfig, SourceConfig};
 use crate::group::ForwardedClients;
@@ -72,6 +75,8 @@ pub struct Forwarding {
     pub members: ForwardedClients,
     sources: Vec<Arc<Source>>,
     open_resources: OpenResources,
+    /// By cluster ID, for the sources that had linked topics at the start. Empty if this broker has an authorizer.
+    saved_restrictions: HashMap<String, RestrictedResources>,
     identity: Identity,
     tasks: Background,
     stop: CancellationToken,
@@ -81,6 +86,8 @@ pub struct Forwarding {
 pub struct Source {
     name: String,
     login: Option<Sasl>,
+    /// By SASL or with a client certificate.
+    has_login: bool,
     open_resources: OpenResources,
     /// Known before `cluster_id`, unless no resource is open.
     restricted_resources: parking_lot::Mutex<RestrictedResources>,
@@ -149,7 +156,7 @@ impl Forwarding {
     ///
     /// # Errors
     /// An address or a setting is wrong.
-    pub fn open(
+    pub async fn open(
         broker: &BrokerConfig,
         image: &Image,
         stores: Arc<Stores>,
@@ -180,6 +187,7 @@ impl Forwarding {
             let source = Arc::new(Source {
                 name: name.clone(),
                 login: client.security.sasl.clone(),
+                has_login: client.security.has_login(),
                 open_resources,
                 restricted_resources: RestrictedResources::None.into(),
                 gaps: Arc::new(Gaps::new(env)),
@@ -190,7 +198,13 @@ impl Forwarding {
             });
             let saving = connector.clone().keep_saved(name.clone(), client.clone());
             tasks.spawn_until("saving a source's addresses", stop.clone(), saving.boxed());
-            let run = Arc::clone(&source).run(client, connector.clone(), queued, tasks.clone());
+            let run = Arc::clone(&source).run(
+                client,
+                connector.clone(),
+                stores.main.clone(),
+                queued,
+                tasks.clone(),
+            );
             let confirmed = identity.confirmed.clone().cancelled_owned();
             // Its queues to the leaders end with it.
             tasks.spawn_until("forwarding", stop.clone(), confirmed.then(|()| run).boxed());
@@ -208,9 +222,16 @@ impl Forwarding {
             }
             None => broker.sources.iter().map(open).collect::<Result<_, Problem>>()?,
         };
+        let linked = BTreeSet::from_iter(crate::topic_use::linked_sources(image));
+        let mut saved_restrictions = HashMap::new();
+        if open_resources == OpenResources::All && topic_linked_to_original(image).is_none() {
+            for &cluster_id in &linked {
+                let saved = RestrictedResources::load(&*stores.main, cluster_id, env).await;
+                saved_restrictions.extend(saved.map(|saved| (cluster_id.to_owned(), saved)));
+            }
+        }
         if !sources.is_empty() {
-            let has_links = crate::topic_use::linked_sources(image).next().is_some();
-            let confirming = identity.clone().confirm(stores, has_links);
+            let confirming = identity.clone().confirm(stores, !linked.is_empty());
             tasks.spawn_until("the check for a copied store", stop.clone(), confirming.boxed());
         }
         Ok(Forwarding {
@@ -218,6 +239,7 @@ impl Forwarding {
             members: ForwardedClients::default(),
             sources,
             open_resources,
+            saved_restrictions,
             identity,
             tasks,
             stop,
@@ -312,6 +334,7 @@ impl Source {
         self: Arc<Self>,
         config: ClientConfig,
         connector: Connector,
+        store: Arc<dyn ObjectStore>,
         queued: mpsc::UnboundedReceiver<Forwarded>,
         tasks: Background,
     ) {
@@ -323,7 +346,7 @@ impl Source {
         tokio::select! {
             biased;
             () = self.route(client.clone(), queued, tasks) => {}
-            () = self.watch_restrictions(&client).boxed() => {}
+            () = self.watch_restrictions(&client, &*store).boxed() => {}
         }
     }
 

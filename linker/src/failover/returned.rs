@@ -16,6 +16,7 @@ use towpath_wire::client::admin::OffsetSpec;
 use super::entry;
 use crate::family::Running;
 use crate::link::Link;
+use crate::link::access::permissions::{PermissionCheck, describe_missing};
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const CHECKS_AT_ONCE: usize = 8;
@@ -43,6 +44,9 @@ async fn end_suspension(running: &Running) -> Result<(), LinkerError> {
             mover.recovered().await;
         }
         link.journal.with(|recorded| check_readers_are_held(link, recorded))?;
+        if failover.boundaries.iter().any(|boundary| boundary.tail.is_none()) {
+            Box::pin(check_producers_were_authorized(link)).await?;
+        }
         Box::pin(record_return(link)).await?;
     }
     link.mirror.follow_failover(link.failover().as_ref());
@@ -65,6 +69,20 @@ fn check_readers_are_held(link: &Link, recorded: &Recorded) -> Result<(), Linker
         }
     }
     Ok(())
+}
+
+/// The write-back uses the link's permissions on the source. A gate checks this before a producer cutover, but nothing
+/// may block a failover.
+async fn check_producers_were_authorized(link: &Link) -> Result<(), LinkerError> {
+    let missing = PermissionCheck::of(&link.plan, &link.mirror).missing_for_failover_return().await?;
+    let Some((what, grant)) = describe_missing(&missing) else { return Ok(()) };
+    Err(LinkerError::refused(
+        format!(
+            "{} has ACLs, but {what}, so clients that it denies may have written records",
+            link.source.name
+        ),
+        format!("{grant}; the source then also gets the records that were written since the failover"),
+    ))
 }
 
 async fn record_return(link: &Link) -> Result<(), LinkerError> {

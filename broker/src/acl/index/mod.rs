@@ -9,6 +9,7 @@ use std::ops::BitOr;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::{Arc, LazyLock};
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use towpath_acl::{Subnet, parse_subnet};
 
 use super::{Acl, AclFilter, Operation, Pattern, Permission, Resource, ResourceType, WILDCARD};
@@ -55,6 +56,18 @@ impl FromIterator<Acl> for Acls {
             all.insert(acl);
         }
         all
+    }
+}
+
+impl Serialize for Acls {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.iter().map(Arc::as_ref))
+    }
+}
+
+impl<'de> Deserialize<'de> for Acls {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Acls, D::Error> {
+        Vec::<Acl>::deserialize(deserializer).map(Acls::from_iter)
     }
 }
 

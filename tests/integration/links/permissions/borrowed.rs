@@ -8,7 +8,9 @@ use towpath_env::Env;
 use towpath_plans::Side;
 use towpath_plans::acls::ResourceType;
 use towpath_plans::alarms::AlarmKind;
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
+use towpath_tests::estate::{assert_done, request};
 use towpath_tests::mirroring::produce;
 use towpath_tests::wait;
 use towpath_wire::client::Client;
@@ -71,12 +73,101 @@ async fn a_broker_that_ignores_its_acls_accepts_no_write_that_is_written_back_wh
     at_source.stop().await;
     settings["authorizer"] = json!("none");
     let (at_target, target) = bundled(folder.path(), "target", settings).await;
-    // The client retries this rejection until its timeout.
-    let config = target.admin.config().clone().with_request_timeout(Duration::from_secs(1));
-    let producer = Client::connect(config, Env::real()).await.unwrap();
-    let rejected = produce(&producer, &partition(), 1).await.unwrap_err();
+    let rejected = produce_once(&target).await.unwrap_err();
     assert!(format!("{rejected:#}").contains("ignores the ACLs in its store"), "{rejected:#}");
     at_target.stop().await;
+}
+
+/// The client retries a retriable rejection until its timeout.
+async fn produce_once(target: &Cluster) -> anyhow::Result<i64> {
+    let config = target.admin.config().clone().with_request_timeout(Duration::from_secs(1));
+    produce(&Client::connect(config, Env::real()).await?, &partition(), 1).await
+}
+
+enum SavedCheck {
+    Kept,
+    /// The operator also removes the source from the broker's configuration.
+    KeptWithoutSource,
+    /// As after an upgrade from a version that saves none.
+    Absent,
+}
+
+/// An anonymous producer writes to a broker without an authorizer, which has restarted while its source is away.
+async fn write_without_source(
+    source: Value,
+    forwarding: fn(&Path, &Cluster) -> Value,
+    saved: SavedCheck,
+) -> anyhow::Result<i64> {
+    let folder = tempfile::tempdir().unwrap();
+    let (at_source, source) = bundled(folder.path(), "source", source).await;
+    let mut settings = forwarding(folder.path(), &source);
+    settings["authorizer"] = json!("none");
+    let (at_target, target) = bundled(folder.path(), "target", settings.clone()).await;
+    create_topic(&target.admin, written_back_to(&source)).await.unwrap();
+    let file = folder.path().join(format!("target/store/sources/{}.restrictions", source.admin.cluster_id()));
+    wait::until("the saved check of the source", LIMIT, async || Ok(file.exists().then_some(())))
+        .await
+        .unwrap();
+    at_target.stop().await;
+    at_source.stop().await;
+    match saved {
+        SavedCheck::Kept => {}
+        SavedCheck::KeptWithoutSource => settings["sources"] = json!({}),
+        SavedCheck::Absent => std::fs::remove_file(file).unwrap(),
+    }
+    let (at_target, target) = bundled(folder.path(), "target", settings).await;
+    let written = produce_once(&target).await;
+    at_target.stop().await;
+    written
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_broker_remembers_the_restrictions_of_a_source_that_is_away() {
+    let (unconfigured, with_acls, with_login, with_hidden_acls) = tokio::join!(
+        write_without_source(json!({}), forwarding_to, SavedCheck::KeptWithoutSource),
+        write_without_source(json!({}), forwarding_to, SavedCheck::Kept),
+        write_without_source(json!({ "authorizer": "none" }), forwarding_to, SavedCheck::Kept),
+        write_without_source(json!({ "super_users": [] }), without_login, SavedCheck::Kept)
+    );
+    for (written, cause) in [
+        (unconfigured, "the source has ACLs"),
+        (with_acls, "the source has ACLs"),
+        (with_login, "the source requires a login"),
+        (with_hidden_acls, "the source has ACLs"),
+    ] {
+        let rejected = format!("{:#}", written.unwrap_err());
+        assert!(rejected.contains(cause), "{rejected}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_with_a_login_trusts_no_source_that_it_has_never_checked() {
+    let rejected = write_without_source(json!({}), forwarding_to, SavedCheck::Absent).await.unwrap_err();
+    assert!(format!("{rejected:#}").contains("has not responded yet"), "{rejected:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_broker_accepts_writes_while_an_unrestricted_source_is_away() {
+    for saved in [SavedCheck::Kept, SavedCheck::Absent] {
+        write_without_source(json!({ "authorizer": "none" }), without_login, saved).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_write_back_after_a_failover_waits_if_the_broker_has_checked_no_producer() {
+    let (brokers, estate) = Brokers::start(json!({ "authorizer": "none", "sources": {} })).await;
+    estate.succeeds(Command::Link).await;
+    let on_source = || estate.granted.iter().filter(|acl| acl.side == Side::Source);
+    estate.remove(on_source()).await;
+    let failover = request().allowing(Risk::SourceLost);
+    let begun = estate.service.move_groups(MoveKind::Cutover, FAMILY, None, &failover).await;
+    assert_done(&begun.unwrap().ended().await);
+    estate.produce_as("ranker", brokers.folder.path(), Side::Target).await.unwrap();
+
+    estate.add(on_source()).await;
+    estate.await_alarm(AlarmKind::TopicSync, "may have written records", true).await;
+    assert!(estate.service.family(FAMILY).unwrap().link.mirror.is_suspended());
+    brokers.stop(estate).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,6 +219,10 @@ async fn rejection_of_anonymous_producer(source: Value, forwarding: fn(&Path, &C
     format!("{rejected:#}")
 }
 
+fn without_login(_: &Path, source: &Cluster) -> Value {
+    json!({ "sources": { "legacy": { "bootstrap": source.admin.config().bootstrap[0] } } })
+}
+
 fn written_back_to(source: &Cluster) -> NewTopic {
     NewTopic::new(TOPIC, 1)
         .with_config("towpath.mirror.link", FAMILY)
@@ -143,7 +238,6 @@ async fn an_anonymous_client_cannot_write_to_a_source_that_requires_a_login() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_without_a_login_forwards_no_write_to_a_source_that_hides_its_acls() {
-    let without_login = |_: &Path, source: &Cluster| json!({ "sources": { "legacy": { "bootstrap": source.admin.config().bootstrap[0] } } });
     let rejected = rejection_of_anonymous_producer(json!({ "super_users": [] }), without_login).await;
     assert!(rejected.contains("the source has ACLs"), "{rejected}");
 }

@@ -9,8 +9,9 @@ use towpath_plans::gates::{
     Condition, Permission, Resource, Right, Stage, forwarding_rights, padding_right, rolling_rights,
 };
 use towpath_plans::model::TopicSelector;
-use towpath_wire::client::admin::{describe_topic_configs, has_idempotent_write};
+use towpath_wire::client::admin::{describe_topic_configs, has_authorizer, has_idempotent_write};
 
+use super::forwarding::without_authorizer;
 use super::{CheckedPermission, PermissionCheck, principal};
 
 impl CheckedPermission {
@@ -141,6 +142,21 @@ impl PermissionCheck<'_> {
         )?;
         evaluated.extend(self.idempotent_write().boxed().await?);
         Ok(evaluated.into_iter().chain(forwarding).map(observed).collect())
+    }
+
+    /// What is missing to write back the records that the bundled broker has accepted since a failover. Without an
+    /// authorizer it has checked no producer, which is safe only if the source allows every client as much.
+    pub(crate) async fn missing_for_failover_return(&self) -> Result<Vec<CheckedPermission>, LinkerError> {
+        let failed = |side| LinkerError::cluster(side, "check for an authorizer");
+        if !self.features.forwards_producers
+            || has_authorizer(self.target).await.map_err(failed(Side::Target))?
+            || !has_authorizer(self.source).await.map_err(failed(Side::Source))?
+        {
+            return Ok(Vec::new());
+        }
+        let evaluated = self.check_forwarding(forwarding_rights(&self.plan.topics)).await?;
+        let is_allowed = !evaluated.is_empty() && !evaluated.iter().any(CheckedPermission::is_missing);
+        Ok(if is_allowed { Vec::new() } else { vec![without_authorizer()] })
     }
 
     /// What is missing to read and write the topics on both clusters: for `strays copy`, and the comparison

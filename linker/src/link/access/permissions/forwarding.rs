@@ -114,7 +114,7 @@ impl PermissionCheck<'_> {
 }
 
 /// The broker rejects redeployed producers. After their cutover, the link would write the records of any client back.
-fn without_authorizer() -> CheckedPermission {
+pub(super) fn without_authorizer() -> CheckedPermission {
     let purpose = "the source has ACLs, so the broker forwards no write without checking its sender";
     let right = Right::new(Stage::Forwarding, Resource::Cluster, &[Operation::Write], purpose);
     let permission = Permission {
