@@ -5,6 +5,8 @@
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
 fast_test_limit_s=180
+# Only a hang should reach this limit. On two slow cores that they share with the unit tests, the link tests need over 20 minutes.
+binary_limit=40m
 # These tests of the binary `kafka` also exist for Kafka 4.1, so only --all runs them.
 second_version_tests=(rolled_back_on_kafka_3_9 coordinator_on_kafka_3_9 written_to_kafka_3_9 changes_of_kafka_3_9 kafka_3_9_serves)
 
@@ -90,9 +92,9 @@ fast_tests_of() {
 
 # run_test_binary NAME FOLDER EXECUTABLE [FILTER]...
 run_test_binary() {
-    local options=("${@:4}") reason='' test limit=40m watch=cat start=$SECONDS
+    local options=("${@:4}") reason='' test watch=cat start=$SECONDS
     # The harness has no time limit, but its output names the tests that are still running.
-    includes_full || limit=20m watch=stop_slow_test
+    includes_full || watch=stop_slow_test
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
     # Every tier checks the list, so that CI notices a renamed test.
@@ -113,7 +115,7 @@ run_test_binary() {
     fi
     # The harness reports durations only with an unstable option, which RUSTC_BOOTSTRAP allows. Cargo must not see that
     # variable: it would recompile the dependencies that check it.
-    (echo "$BASHPID" >"$scratch/pid" && cd "$2" && CARGO_MANIFEST_DIR=$2 RUSTC_BOOTSTRAP=1 exec timeout --foreground "$limit" "$3" \
+    (echo "$BASHPID" >"$scratch/pid" && cd "$2" && CARGO_MANIFEST_DIR=$2 RUSTC_BOOTSTRAP=1 exec timeout --foreground "$binary_limit" "$3" \
         -Z unstable-options --report-time "${options[@]}") </dev/null 2>"$scratch/errors" | "$watch" >"$scratch/output"
     count_results "$1" $? "$start"
 }
