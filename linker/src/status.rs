@@ -12,6 +12,7 @@ use towpath_linker_base::state::FamilyRecord;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::evidence::Actor;
+use towpath_plans::failover::Failover;
 use towpath_plans::gates::Verdict;
 use towpath_plans::transition::LinkState;
 
@@ -63,7 +64,7 @@ pub(crate) fn family_with(running: &Running, open_files: Option<Alarm>) -> Famil
         source_writes: running.producers.source_writes(),
         target_writes: running.producers.target_writes(),
         source_watch: None,
-        failover: link.failover(),
+        failover: link.failover().map(Failover::without_checksums),
         key_order: running.producers.key_order(),
         offsets,
         throttled,
@@ -131,7 +132,7 @@ pub fn recorded_family(env: &Env, record: FamilyRecord) -> FamilyStatus {
         source_writes: None,
         target_writes: None,
         source_watch: None,
-        failover: record.failover,
+        failover: record.failover.map(Failover::without_checksums),
         key_order: Vec::new(),
         offsets: None,
         throttled: Vec::new(),

@@ -58,7 +58,7 @@ pub struct Boundary {
     /// The source's last observed end offset, which is a lower bound; null if none was observed.
     #[schema(required)]
     pub observed_end: Option<i64>,
-    /// Absent until the target serves the clients, and if the target had no mirrored record.
+    /// Only the journal has it. Absent until the target serves the clients, and if the target had no mirrored record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_record: Option<RecordIdentity>,
     /// Null until the source has returned.
@@ -90,6 +90,10 @@ pub struct Tail {
     pub uncopied: u64,
     /// False if a transaction was still open on the source, or the partition has halted.
     pub is_counted: bool,
+    /// Present if only a timestamp showed that the source had not reassigned the offsets before the boundary. The
+    /// counts are then lower bounds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub relies_on_timestamp: bool,
     /// The application that has computed these records again on the target; absent for an ordinary topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recomputed_by: Option<String>,
@@ -160,6 +164,15 @@ impl FailoverChange {
 }
 
 impl Failover {
+    /// For the evidence and the API. An unkeyed checksum would let their readers confirm a guess of a record.
+    #[must_use]
+    pub fn without_checksums(mut self) -> Self {
+        for boundary in &mut self.boundaries {
+            boundary.last_record = None;
+        }
+        self
+    }
+
     /// The group, unless it has been held on the returned source.
     pub fn unheld_group(&self, name: &str) -> Option<&FailedOverGroup> {
         self.groups.iter().find(|group| group.group == name && !group.is_held)
@@ -170,7 +183,7 @@ impl Failover {
     }
 
     pub fn are_tails_counted(&self) -> bool {
-        self.boundaries.iter().all(|boundary| boundary.tail.as_ref().is_some_and(|tail| tail.is_counted))
+        self.boundaries.iter().all(|boundary| boundary.tail.as_ref().is_some_and(Tail::is_exact))
     }
 
     /// The records of ordinary topics that the target still lacks, as far as they are counted.
@@ -240,6 +253,12 @@ impl Failover {
             "{text}, and the target had meanwhile assigned {}",
             format_count(total(|tail| tail.offsets_on_target), "offset")
         )
+    }
+}
+
+impl Tail {
+    pub fn is_exact(&self) -> bool {
+        self.is_counted && !self.relies_on_timestamp
     }
 }
 
@@ -397,6 +416,7 @@ mod tests {
             records: 50,
             uncopied: 50,
             is_counted: false,
+            relies_on_timestamp: false,
             recomputed_by: None,
             offsets_on_target: 80,
         });

@@ -276,6 +276,7 @@ impl FailoverCommand {
         let dry_run = self.request.dry_run;
         let is_finished = dry_run || failover.switched_ms.is_some();
         let warnings = self.warnings(record, &failover);
+        let failover = failover.without_checksums();
         let outcome =
             FailoverOutcome { family: self.family.clone(), dry_run, failover, is_repeated, warnings };
         let mut result = CommandResult::done(Outcome::Failover(Box::new(outcome)));

@@ -1,16 +1,17 @@
 //! Ends the suspension of a family whose source has returned after a failover. The groups' own tasks hold the
 //! groups on the source. This task waits for them, checks the boundaries, and counts the tails.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use towpath_linker_base::cluster::offsets;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::state::{Entry, Recorded};
-use towpath_linker_mirror::failover::partition_of;
+use towpath_linker_mirror::failover::{BoundaryCheck, partition_of};
 use towpath_plans::evidence::Body;
 use towpath_plans::failover::{Boundary, FailoverChange, Tail, recomputes};
+use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::OffsetSpec;
 
 use super::entry;
@@ -38,7 +39,13 @@ async fn end_suspension(running: &Running) -> Result<(), LinkerError> {
     let checks = Vec::from_iter(
         failover.boundaries.iter().map(|boundary| link.mirror.check_boundary(boundary, failover_ms)),
     );
-    stream::iter(checks).buffer_unordered(CHECKS_AT_ONCE).try_collect::<()>().await?;
+    let checks: Vec<_> = stream::iter(checks).buffered(CHECKS_AT_ONCE).try_collect().await?;
+    let mut only_timestamps = BTreeSet::new();
+    for (boundary, check) in failover.boundaries.iter().zip(checks) {
+        if check == BoundaryCheck::OnlyTimestamp {
+            only_timestamps.insert(partition_of(boundary));
+        }
+    }
     if failover.returned_ms.is_none() {
         for mover in running.movers.values() {
             mover.recovered().await;
@@ -47,7 +54,7 @@ async fn end_suspension(running: &Running) -> Result<(), LinkerError> {
         if failover.boundaries.iter().any(|boundary| boundary.tail.is_none()) {
             Box::pin(check_producers_were_authorized(link)).await?;
         }
-        Box::pin(record_return(link)).await?;
+        Box::pin(record_return(link, &only_timestamps)).await?;
     }
     link.mirror.follow_failover(link.failover().as_ref());
     Ok(())
@@ -85,18 +92,23 @@ async fn check_producers_were_authorized(link: &Link) -> Result<(), LinkerError>
     ))
 }
 
-async fn record_return(link: &Link) -> Result<(), LinkerError> {
+async fn record_return(link: &Link, only_timestamps: &BTreeSet<TopicPartition>) -> Result<(), LinkerError> {
     let Some(mut failover) = link.failover() else { return Ok(()) };
-    count_tails(link, &mut failover.boundaries).await?;
+    count_tails(link, &mut failover.boundaries, only_timestamps).await?;
     let at_ms = link.env.now_ms();
     failover.returned_ms = Some(at_ms);
     link.mirror.maps.save().await?;
-    link.ledger.record_signed(None, vec![Body::Failover(Box::new(failover.clone()))]).await?;
+    let evidence = Body::Failover(Box::new(failover.clone().without_checksums()));
+    link.ledger.record_signed(None, vec![evidence]).await?;
     let changes = [FailoverChange::Boundaries(failover.boundaries), FailoverChange::Returned { at_ms }];
     link.journal.append_with_others(Entry::Together(changes.map(|it| entry(link.family(), it)).into())).await
 }
 
-async fn count_tails(link: &Link, boundaries: &mut [Boundary]) -> Result<(), LinkerError> {
+async fn count_tails(
+    link: &Link,
+    boundaries: &mut [Boundary],
+    only_timestamps: &BTreeSet<TopicPartition>,
+) -> Result<(), LinkerError> {
     let mirror = &link.mirror;
     let mut ids = Vec::from_iter(boundaries.iter().map(partition_of));
     ids.retain(|id| mirror.partition(id).is_some());
@@ -134,6 +146,7 @@ async fn count_tails(link: &Link, boundaries: &mut [Boundary]) -> Result<(), Lin
             records,
             uncopied: records,
             is_counted: !is_halted && is_decided && !is_deleted,
+            relies_on_timestamp: only_timestamps.contains(&id),
             recomputed_by: link.journal.with(|recorded| recomputed_by(link, recorded, &id.topic)),
             offsets_on_target: u64::try_from(target_end - boundary.target_offset).unwrap_or(0),
         });

@@ -155,7 +155,7 @@ impl Switch<'_> {
                 gates: Vec::new(),
             });
         }
-        bodies.push(Body::Failover(Box::new(failover)));
+        bodies.push(Body::Failover(Box::new(failover.without_checksums())));
         bodies
     }
 }

@@ -47,7 +47,7 @@ impl Producers {
                 None => {
                     let records =
                         format_count(tails.iter().map(|it| it.tail.uncopied).sum::<u64>(), "record");
-                    let bound = if tails.iter().all(|it| it.tail.is_counted) { "" } else { "at least " };
+                    let bound = if tails.iter().all(|it| it.tail.is_exact()) { "" } else { "at least " };
                     let cause = format!("{topic}: the target lacks the failover's tail of {bound}{records}");
                     let fix = Fix::with(FixAction::CopyDirectWrites.of(self.link.family()), |command| {
                         format!("run {command}, which appends these records after the newer ones")
@@ -165,9 +165,8 @@ impl Producers {
         if after == before {
             return Ok(());
         }
-        link.ledger
-            .record_signed(Some(request.actor.clone()), vec![Body::Failover(Box::new(after.clone()))])
-            .await?;
+        let evidence = Body::Failover(Box::new(after.clone().without_checksums()));
+        link.ledger.record_signed(Some(request.actor.clone()), vec![evidence]).await?;
         let change = FailoverChange::Boundaries(after.boundaries);
         link.journal.append(Entry::Failover { family: link.family().to_owned(), change }).await
     }

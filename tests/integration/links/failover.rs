@@ -615,6 +615,38 @@ async fn a_whole_source_with_future_timestamps_does_not_halt_after_the_target_ha
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_tail_is_a_lower_bound_if_only_a_timestamp_supports_its_boundary() {
+    let sites = Sites::start(Target::Kafka, &[GROUP]).await;
+    assert_eq!(produce(&sites.source.client, &partition(), 1).await.unwrap(), 100);
+    sites.await_records_on_target(101).await;
+    sites.lose_source();
+    sites.fail_over(request()).await;
+    delete_copies(&sites, 101).await;
+    sites.service.close().await;
+    sites.source.rules.lock().closes_connections = false;
+    produce(&sites.source.client, &partition(), 2).await.unwrap();
+    sites.source.rules.lock().compacted.push(100);
+    let sites = sites.restarted().await;
+    let summary = sites.return_source().await.summary();
+    assert!(summary.contains("the tail has at least 2 records"), "{summary}");
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_journal_has_the_checksum_of_the_last_record() {
+    let sites = Sites::start(Target::Kafka, &[GROUP]).await;
+    sites.lose_source();
+    let outcome = sites.fail_over(request()).await;
+    let recorded =
+        sites.service.journal().with(|recorded| recorded.families[FAMILY].failover.clone()).unwrap();
+    assert!(recorded.boundaries.iter().any(|boundary| boundary.last_record.is_some()), "{recorded:?}");
+    for published in [outcome.failover, sites.return_source().await] {
+        assert!(published.boundaries.iter().all(|boundary| boundary.last_record.is_none()), "{published:?}");
+    }
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_later_check_of_a_source_that_is_still_too_short_keeps_its_first_lost_offset() {
     let sites = with_reassigned_offsets(Target::Bundled, 4).await.restarted().await;
     sites.return_source().await;

@@ -391,6 +391,7 @@ async fn check_output(returned: &Failover) {
 }
 
 async fn check_evidence(decided: &Failover, tail_records: u64, returns_wall_ms: i64) {
+    let decided = decided.clone().without_checksums();
     let mut states = Vec::new();
     for body in checker::evidence().await {
         if let Body::Failover(state) = body {

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::failover::{Boundary, RecordIdentity};
-use towpath_wire::batch::{Batch, RecordView, TimestampType, split};
+use towpath_wire::batch::{Batch, BatchError, RecordView, TimestampType, split};
 use towpath_wire::client::admin::{OffsetSpec, ReadBatches, first_batch, list_offset, read_batches};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
@@ -35,7 +35,7 @@ pub async fn read_last_record(
     read_copy(target, &partition_of(boundary), source_offset, copy).await
 }
 
-/// `None` if the target has removed its record at offset `copy`.
+/// `None` if the target has removed its record at offset `copy`, or the batch cannot be decoded.
 async fn read_copy(
     target: &Client,
     id: &TopicPartition,
@@ -43,17 +43,19 @@ async fn read_copy(
     copy: i64,
 ) -> Result<Option<RecordIdentity>, ClientError> {
     let Some((_, batch)) = first_batch(target, id, copy, copy + 1).await? else { return Ok(None) };
-    Ok(records_within(&batch, copy..copy + 1).next().map(|record| RecordIdentity {
+    let records = records_within(&batch, &(copy..copy + 1)).unwrap_or_default();
+    Ok(records.first().map(|record| RecordIdentity {
         source_offset,
-        checksum: checksum(&record),
+        checksum: checksum(record),
         timestamp_ms: record.timestamp_ms,
         has_create_time: batch.timestamp_type() == TimestampType::CreateTime,
     }))
 }
 
-fn records_within(batch: &Batch, offsets: Range<i64>) -> impl Iterator<Item = RecordView> + use<> {
-    let records = batch.records(DECOMPRESSED_BATCH_BYTES_MAX).into_iter().flatten();
-    records.map_while(Result::ok).filter(move |record| offsets.contains(&record.offset))
+fn records_within(batch: &Batch, offsets: &Range<i64>) -> Result<Vec<RecordView>, BatchError> {
+    let mut records = batch.records(DECOMPRESSED_BATCH_BYTES_MAX)?.collect::<Result<Vec<_>, _>>()?;
+    records.retain(|record| offsets.contains(&record.offset));
+    Ok(records)
 }
 
 fn checksum(record: &RecordView) -> u32 {
@@ -70,36 +72,58 @@ fn checksum(record: &RecordView) -> u32 {
     checksum
 }
 
+/// How [`Mirror::check_boundary`] has decided about the source's last record before the boundary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BoundaryCheck {
+    /// The record was compared, or the partition has halted, or it has no record that needs a check.
+    Conclusive,
+    /// The record could not be compared, and its timestamp is not later than the failover.
+    OnlyTimestamp,
+}
+
 impl Mirror {
     /// Halts the partition if its map is wrong, because a cluster has lost mirrored records. The family has failed over
     /// at `failover_ms`.
     ///
     /// # Errors
     /// A cluster does not respond.
-    pub async fn check_boundary(&self, boundary: &Boundary, failover_ms: i64) -> Result<(), LinkerError> {
+    pub async fn check_boundary(
+        &self,
+        boundary: &Boundary,
+        failover_ms: i64,
+    ) -> Result<BoundaryCheck, LinkerError> {
         let id = partition_of(boundary);
-        let Some(replicator) = self.partition(&id).map(|mirrored| mirrored.replicator) else { return Ok(()) };
-        let Some(mapping) = replicator.mapping() else { return Ok(()) };
+        let Some(replicator) = self.partition(&id).map(|mirrored| mirrored.replicator) else {
+            return Ok(BoundaryCheck::Conclusive);
+        };
+        let Some(mapping) = replicator.mapping() else { return Ok(BoundaryCheck::Conclusive) };
         if self.halt_if_lost(&replicator, &mapping.lock(), Side::Target) || boundary.tail.is_some() {
-            return Ok(());
+            return Ok(BoundaryCheck::Conclusive);
         }
         let search = Search { mirror: self, id: &id, mapping, boundary, failover_ms };
-        let lost = Box::pin(search.first_lost()).await;
-        let lost =
-            lost.map_err(LinkerError::cluster(Side::Source, format!("compare the boundary of {id}")))?;
-        if let Some(from) = lost {
-            let mut mapping = mapping.lock();
-            let from = mapping.lost(Side::Source).map_or(from, |known| known.start.min(from));
-            mapping.set_lost(Side::Source, Some(from..boundary.source_offset));
-            self.maps.request_save();
-            let what = format!(
-                "offsets {from} to {} are lost, and newer records at these offsets are copied only after the completion",
-                boundary.source_offset - 1
-            );
-            self.halt_damaged(&replicator, Side::Source, &what);
-        }
-        Ok(())
+        let found = Box::pin(search.run()).await;
+        let from = match found
+            .map_err(LinkerError::cluster(Side::Source, format!("compare the boundary of {id}")))?
+        {
+            Finding::Whole(check) => return Ok(check),
+            Finding::LostFrom(from) => from,
+        };
+        let mut mapping = mapping.lock();
+        let from = mapping.lost(Side::Source).map_or(from, |known| known.start.min(from));
+        mapping.set_lost(Side::Source, Some(from..boundary.source_offset));
+        self.maps.request_save();
+        let what = format!(
+            "offsets {from} to {} are lost, and newer records at these offsets are copied only after the completion",
+            boundary.source_offset - 1
+        );
+        self.halt_damaged(&replicator, Side::Source, &what);
+        Ok(BoundaryCheck::Conclusive)
     }
+}
+
+enum Finding {
+    Whole(BoundaryCheck),
+    LostFrom(i64),
 }
 
 struct Search<'a> {
@@ -112,9 +136,17 @@ struct Search<'a> {
 
 /// A record of the source that shows whether its offset was reassigned.
 struct Witness {
-    record: RecordView,
+    offset: i64,
+    timestamp_ms: i64,
     has_create_time: bool,
+    /// `None` if the batch cannot be decoded. The offset and the timestamp are then those of the batch's header.
+    checksum: Option<u32>,
     expected: Expected,
+}
+
+enum Verdict {
+    Reassigned(Witness),
+    Kept(BoundaryCheck),
 }
 
 /// What the offset map has at an offset of the source.
@@ -129,7 +161,7 @@ enum Expected {
 }
 
 impl Search<'_> {
-    async fn first_lost(&self) -> Result<Option<i64>, ClientError> {
+    async fn run(&self) -> Result<Finding, ClientError> {
         let (log_start, log_end) = tokio::try_join!(
             list_offset(&self.mirror.source, self.id, OffsetSpec::Earliest),
             list_offset(&self.mirror.source, self.id, OffsetSpec::LogEnd)
@@ -139,8 +171,10 @@ impl Search<'_> {
         let last_mirrored_ms =
             self.boundary.last_record.as_ref().map_or(self.failover_ms, |it| it.timestamp_ms);
         let surely_new_after_ms = last_mirrored_ms.max(self.failover_ms);
-        let Some(reassigned) = self.last_if_reassigned(start..end, surely_new_after_ms).await? else {
-            return Ok((end < self.boundary.source_offset).then_some(end));
+        let reassigned = match self.check_last(start..end, surely_new_after_ms).await? {
+            Verdict::Reassigned(witness) => witness,
+            Verdict::Kept(_) if end < self.boundary.source_offset => return Ok(Finding::LostFrom(end)),
+            Verdict::Kept(check) => return Ok(Finding::Whole(check)),
         };
         // From here on, a doubtful record counts as new, because a duplicate does less harm than a missing record. If
         // the record that is known to be new has an old timestamp, timestamps prove nothing.
@@ -152,41 +186,42 @@ impl Search<'_> {
         let mut upper = reassigned.offset + 1;
         while lower + 1 < upper {
             let middle = lower.midpoint(upper);
-            if self.last_if_reassigned(lower..middle, new_after_ms).await?.is_some() {
-                upper = middle;
-            } else {
-                lower = middle;
+            match self.check_last(lower..middle, new_after_ms).await? {
+                Verdict::Reassigned(_) => upper = middle,
+                Verdict::Kept(_) => lower = middle,
             }
         }
-        Ok(Some(lower))
+        Ok(Finding::LostFrom(lower))
     }
 
-    /// The source's last record within `offsets`, unless the link has seen that record there. A record that cannot be
-    /// compared is new if its timestamp is after `new_after_ms`.
-    async fn last_if_reassigned(
-        &self,
-        offsets: Range<i64>,
-        new_after_ms: i64,
-    ) -> Result<Option<RecordView>, ClientError> {
-        let Some(Witness { record, has_create_time, expected }) = self.last_witness(offsets).await? else {
-            return Ok(None);
+    /// Whether the source's last record within `offsets` is the one that the link has seen there. A record that cannot
+    /// be compared is new if its timestamp is after `new_after_ms`.
+    async fn check_last(&self, offsets: Range<i64>, new_after_ms: i64) -> Result<Verdict, ClientError> {
+        let Some(witness) = self.last_witness(offsets).await? else {
+            return Ok(Verdict::Kept(BoundaryCheck::Conclusive));
         };
-        let saved = self.boundary.last_record.clone().filter(|last| last.source_offset == record.offset);
-        let copy = match expected {
-            Expected::NoRecord => return Ok(Some(record)),
+        let saved = self.boundary.last_record.clone().filter(|last| last.source_offset == witness.offset);
+        let copy = match witness.expected {
+            _ if witness.checksum.is_none() => None,
+            Expected::NoRecord => return Ok(Verdict::Reassigned(witness)),
             Expected::DirectWrite => None,
             Expected::Mirrored(_) if saved.is_some() => saved,
-            Expected::Mirrored(copy) => read_copy(&self.mirror.target, self.id, record.offset, copy).await?,
+            Expected::Mirrored(copy) => read_copy(&self.mirror.target, self.id, witness.offset, copy).await?,
         };
-        let is_new = match copy {
-            // After a write-back, it is the source that may have replaced the timestamp.
-            Some(copy) => {
-                checksum(&record) != copy.checksum
-                    || (has_create_time && copy.has_create_time && record.timestamp_ms != copy.timestamp_ms)
+        let Some(copy) = copy else {
+            if witness.timestamp_ms > new_after_ms {
+                return Ok(Verdict::Reassigned(witness));
             }
-            None => record.timestamp_ms > new_after_ms,
+            return Ok(Verdict::Kept(BoundaryCheck::OnlyTimestamp));
         };
-        Ok(is_new.then_some(record))
+        // After a write-back, it is the source that may have replaced the timestamp.
+        let compares_timestamps = witness.has_create_time && copy.has_create_time;
+        if witness.checksum != Some(copy.checksum)
+            || (compares_timestamps && witness.timestamp_ms != copy.timestamp_ms)
+        {
+            return Ok(Verdict::Reassigned(witness));
+        }
+        Ok(Verdict::Kept(BoundaryCheck::Conclusive))
     }
 
     /// Reads windows of growing length from the end, which can have any number of markers and compacted offsets.
@@ -217,14 +252,21 @@ impl Search<'_> {
         let batches = Vec::from_iter(batches.take_while(|batch| batch.base_offset() < window.end));
         let committed = HashSet::<i64>::from_iter(read.into_committed().map(|batch| batch.base_offset()));
         for batch in batches.iter().rev() {
-            let records = Vec::from_iter(records_within(batch, window.clone()));
-            for record in records.into_iter().rev() {
-                if let Some(expected) =
-                    self.expected_at(record.offset, committed.contains(&batch.base_offset()))
-                {
-                    let has_create_time = batch.timestamp_type() == TimestampType::CreateTime;
-                    return Some(Witness { record, has_create_time, expected });
-                }
+            let is_committed = committed.contains(&batch.base_offset());
+            let witness = |offset, timestamp_ms, checksum| {
+                let expected = self.expected_at(offset, is_committed)?;
+                let has_create_time = batch.timestamp_type() == TimestampType::CreateTime;
+                Some(Witness { offset, timestamp_ms, has_create_time, checksum, expected })
+            };
+            let last = match records_within(batch, window) {
+                Ok(records) => records
+                    .iter()
+                    .rev()
+                    .find_map(|it| witness(it.offset, it.timestamp_ms, Some(checksum(it)))),
+                Err(_) => witness(batch.last_offset().min(window.end - 1), batch.max_timestamp_ms(), None),
+            };
+            if last.is_some() {
+                return last;
             }
         }
         None

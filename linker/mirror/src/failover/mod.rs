@@ -18,7 +18,7 @@ use towpath_wire::batch::views;
 use towpath_wire::client::admin::read_batches;
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
-pub use self::lost_offsets::read_last_record;
+pub use self::lost_offsets::{BoundaryCheck, read_last_record};
 use crate::Mirror;
 use crate::maps::{Author, SharedOffsetMapping};
 use crate::strays::jobs::LogReader;

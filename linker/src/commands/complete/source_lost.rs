@@ -15,6 +15,7 @@ use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation, dry};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::evidence::Body;
+use towpath_plans::failover::Boundary;
 use towpath_plans::gates::{Risk, quoted};
 use towpath_plans::source_watch::WatchedTopic;
 use towpath_plans::{OperationKind, Side};
@@ -134,8 +135,9 @@ impl SourceLost<'_> {
             plan.source
         ));
         notes.extend(unmoved(record));
-        if let Some(failover) =
-            record.failover.as_ref().filter(|it| it.uncopied_records() > 0 || !it.are_tails_counted())
+        let is_uncounted = |boundary: &Boundary| boundary.tail.as_ref().is_none_or(|tail| !tail.is_counted);
+        if let Some(failover) = &record.failover
+            && (failover.uncopied_records() > 0 || failover.boundaries.iter().any(is_uncounted))
         {
             notes.push(format!("the failover's tail is given up: {}", failover.summary()));
         }
