@@ -1,5 +1,6 @@
 //! An object store that is some milliseconds away: SeaweedFS behind a proxy that delays every request.
 
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ impl Distant {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let proxy = runtime.spawn(Proxy::start(address, 0)).await??;
         proxy.set_weather(Weather { round_trip, ..Weather::default() });
+        proxy.start_measuring();
         Ok(Distant { store, proxy, runtime: Some(runtime) })
     }
 
@@ -40,6 +42,15 @@ impl Distant {
     #[allow(dead_code, reason = "the mirror's benchmark has only one delay")]
     pub fn set_round_trip_of(&self, prefix: &str, round_trip: Duration) {
         self.proxy.set_round_trip_of(prefix, round_trip);
+    }
+
+    /// The 99th percentile of the WAL's PUT requests that have ended within `window_ms`, since the epoch.
+    #[allow(dead_code, reason = "the mirror's benchmark measures no acknowledgement")]
+    pub fn wal_put_p99(&self, window_ms: Range<i64>) -> Option<Duration> {
+        let mut puts = self.proxy.take_timed();
+        puts.retain(|it| it.method == "PUT" && it.path.contains("/wal/") && window_ms.contains(&it.ended_ms));
+        puts.sort_by_key(|it| it.took);
+        puts.get(puts.len() * 99 / 100).map(|it| it.took)
     }
 }
 

@@ -80,6 +80,7 @@ pub async fn transfer(
         return 0;
     }
 
+    let _unpaced = partitions.shared.segments.write_pace.suspend();
     let (uploader, uploading) = (partitions.maintenance.uploader(), partitions.shared.uploading.lock().await);
     for _ in 0..BACKLOG_UPLOADS_MAX {
         if partitions.shared.unuploaded_bytes() > BACKLOG_BYTES_MAX {

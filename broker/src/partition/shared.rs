@@ -133,7 +133,7 @@ impl PartitionContext {
     pub fn appended(&self, bytes: usize) {
         let waiting = self.unuploaded_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         self.set_waiting(waiting);
-        self.segments.disk_pace.appended(bytes as u64);
+        self.segments.write_pace.appended(bytes as u64);
         self.metrics.appended_bytes.inc_by(bytes as u64);
         self.appended_at_ms.store(self.env.elapsed().as_millis() as u64, Ordering::Relaxed);
         // The first append after an upload also wakes the uploader, which then waits until it is old enough.
@@ -159,7 +159,7 @@ impl PartitionContext {
         // Paced uploads keep less than two segments waiting. Producers are throttled above half of the limit.
         let StorageConfig { segment_bytes, unuploaded_bytes_max, .. } = self.config;
         self.segments
-            .disk_pace
+            .write_pace
             .set_backlog(bytes > segment_bytes.saturating_mul(2).min(unuploaded_bytes_max / 3));
     }
 
@@ -168,8 +168,8 @@ impl PartitionContext {
         // A small upload says nothing about the time of the next large one.
         if bytes >= self.config.segment_bytes {
             let pace = (bytes as f64 / took.as_secs_f64().max(0.001)) as usize;
-            // Without a backlog, an upload to a folder was paced, and the disk may be much faster.
-            if self.config.store_is_folder && !self.segments.disk_pace.has_backlog() {
+            // Without a backlog, the upload was paced, and the store may be much faster.
+            if self.config.paces_uploads() && !self.segments.write_pace.has_backlog() {
                 self.upload_pace.fetch_max(pace, Ordering::Relaxed);
             } else {
                 self.upload_pace.store(pace, Ordering::Relaxed);

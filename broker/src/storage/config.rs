@@ -174,6 +174,11 @@ impl Default for StorageConfig {
 }
 
 impl StorageConfig {
+    /// Whether uploads compete with the WAL for a disk or for the network.
+    pub(crate) fn paces_uploads(&self) -> bool {
+        self.store_is_folder || self.wal != WalKind::Disk
+    }
+
     /// The defaults for broker `node_id`, with the WAL in `wal_directory`.
     pub fn new(node_id: i32, wal_directory: impl Into<PathBuf>) -> StorageConfig {
         StorageConfig {

@@ -10,7 +10,6 @@
 pub mod advice;
 mod checked_store;
 mod checkpoint;
-pub mod disk_pace;
 mod entry;
 mod error;
 mod examine;
@@ -30,6 +29,7 @@ mod read;
 mod simulation;
 mod spares;
 mod tail;
+pub mod write_pace;
 
 pub use checked_store::{CHECK_FOLDER, CheckedStore};
 pub use error::{LogError, StoreError};

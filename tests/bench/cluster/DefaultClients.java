@@ -19,7 +19,10 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.LongDeserializer;
 import org.apache.kafka.common.serialization.LongSerializer;
 
-/** Measures a cluster with Kafka's Java clients and their default settings. Prints "figure", a name and a value on each line. */
+/**
+ * Measures a cluster with Kafka's Java clients and their default settings. A line has "figure", a name and a value, or "window", a
+ * load's name, and the start and the end of its measurement.
+ */
 public final class DefaultClients {
     private static final long SECOND = 1_000_000_000L;
     private static final Duration POLL = Duration.ofMillis(100);
@@ -72,6 +75,8 @@ public final class DefaultClients {
                 });
             }
             producer.flush();
+            long nowMs = System.currentTimeMillis(), fromMs = nowMs - (System.nanoTime() - from) / 1_000_000;
+            System.out.println("window\t" + name + "\t" + fromMs + "\t" + nowMs);
             if (acknowledged.size() != measured) throw new IllegalStateException(name + ": some sends failed");
             print(name + ": acknowledgement p50, ms", percentile(acknowledged, 0.5));
             print(name + ": acknowledgement p99, ms", percentile(acknowledged, 0.99));

@@ -71,18 +71,25 @@ pub async fn run(options: &Options) -> Result<ServiceTable> {
     if !options.alone {
         let kafka = start_kafka(KAFKA, folder.path()).await?;
         warm_up_rounds = warm_up(&kafka.bootstrap(), folder.path(), options).await?;
-        columns.push(("Kafka", rounds("Kafka", &kafka.bootstrap(), folder.path(), options).await?));
+        columns.push(("Kafka", rounds("Kafka", &kafka.bootstrap(), None, folder.path(), options).await?));
     }
     for (name, brokers) in [("Towpath with `wal_store`", &split), ("Towpath", &plain)] {
-        columns.insert(0, (name, rounds(name, &brokers.bootstrap(), folder.path(), options).await?));
+        columns.insert(
+            0,
+            (name, rounds(name, &brokers.bootstrap(), Some(&store), folder.path(), options).await?),
+        );
     }
 
     let heading = std::iter::once("median (min..max)").chain(columns.iter().map(|(name, _)| *name));
     let mut cells = vec![heading.map(str::to_owned).collect()];
-    for (row, (name, _)) in columns[0].1.first().context("no round")?.iter().enumerate() {
+    for (name, _) in columns[0].1.first().context("no round")? {
         let mut line = vec![name.clone()];
         for (_, rounds) in &columns {
-            let values: Vec<f64> = rounds.iter().map(|round| round[row].1).collect();
+            let values: Vec<f64> = rounds.iter().filter_map(|round| value_of(round, name).ok()).collect();
+            if values.is_empty() {
+                line.push("none".to_owned());
+                continue;
+            }
             let Spread { median, min, max } = Spread::of(&values).context("a figure is not a number")?;
             line.push(format!("{} ({}..{})", figure(median), figure(min), figure(max)));
         }
@@ -107,11 +114,17 @@ pub async fn run(options: &Options) -> Result<ServiceTable> {
     })
 }
 
-async fn rounds(name: &str, bootstrap: &str, folder: &Path, options: &Options) -> Result<Vec<Round>> {
+async fn rounds(
+    name: &str,
+    bootstrap: &str,
+    store: Option<&Distant>,
+    folder: &Path,
+    options: &Options,
+) -> Result<Vec<Round>> {
     let length = Duration::from_secs(options.seconds);
     let mut rounds = Vec::new();
     for round in 1..=options.rounds {
-        let mut figures = measure(bootstrap, folder, options).await.context(name.to_owned())?;
+        let mut figures = measure(bootstrap, store, folder, options).await.context(name.to_owned())?;
         figures.extend(librdkafka::measure(bootstrap, LEAD_IN, length).await.context(name.to_owned())?);
         let values: Vec<String> = figures.iter().map(|(_, value)| figure(*value)).collect();
         println!("round {round}, {name}: {}", values.join(", "));
@@ -125,7 +138,7 @@ async fn warm_up(bootstrap: &str, folder: &Path, options: &Options) -> Result<us
     let mut inverse_latencies = Vec::new();
     let mut rates = Vec::new();
     for round in 1..=WARM_UP_ROUNDS_MAX {
-        let figures = measure(bootstrap, folder, options).await?;
+        let figures = measure(bootstrap, None, folder, options).await?;
         let latency_ms = value_of(&figures, "10 MB/s: acknowledgement p50, ms")?;
         let mb_s = value_of(&figures, "one partition, MB/s")?;
         println!("warm-up {round}, Kafka: {} ms, {} MB/s", figure(latency_ms), figure(mb_s));
@@ -158,15 +171,31 @@ async fn start(folder: &Path, store: &Distant, config: &Value) -> Result<Brokers
     Ok(brokers)
 }
 
-async fn measure(bootstrap: &str, folder: &Path, options: &Options) -> Result<Round> {
+async fn measure(
+    bootstrap: &str,
+    store: Option<&Distant>,
+    folder: &Path,
+    options: &Options,
+) -> Result<Round> {
     let mut command = CLIENTS.command(folder).await?;
     command.arg(bootstrap).arg(LEAD_IN.as_secs().to_string()).arg(options.seconds.to_string());
     let limit = STEP_MAX + Duration::from_secs(10 * options.seconds);
     let output = output_of("the Java clients", command, limit).await?;
     let lines = output.lines().filter_map(|line| line.strip_prefix("figure\t")?.split_once('\t'));
-    let round: Round =
+    let mut round: Round =
         lines.map(|(name, value)| Ok((name.to_owned(), value.parse()?))).collect::<Result<_>>()?;
     ensure!(!round.is_empty(), "the Java clients printed no figures: {output}");
+    if let Some(store) = store {
+        let window = output.lines().find_map(|line| line.strip_prefix("window\t10 MB/s\t")?.split_once('\t'));
+        let (from_ms, to_ms) = window.context("the Java clients printed no window")?;
+        let p99 =
+            store.wal_put_p99(from_ms.parse()?..to_ms.parse()?).context("the store had no PUT of the WAL")?;
+        let row = round.iter().rposition(|(name, _)| name.starts_with("10 MB/s")).map_or(0, |last| last + 1);
+        round.insert(
+            row,
+            ("10 MB/s: the store's own p99 for a WAL PUT, ms".to_owned(), 1e3 * p99.as_secs_f64()),
+        );
+    }
     Ok(round)
 }
 

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use object_store::path::Path;
-use object_store::{Error, ObjectStoreExt, PutMode};
+use object_store::{Error, ObjectStoreExt, PutMode, PutOptions};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use towpath_shared_log::write_pace::{PIECE_BYTES_MAX, WritePace};
 use towpath_shared_log::{Lifecycle, advice, check_lifecycle_in, open_store_in};
 use towpath_tests::wait;
 use towpath_tests::web::{WebServer, exchange};
@@ -57,22 +58,24 @@ async fn a_private_authority_is_trusted_through_aws_ca_bundle() {
     })
     .unwrap();
     let url = format!("https://{}", s3.address);
-    let put = async |bundle: &str| {
+    let put = async |bundle: &str, size_bytes: usize| {
         let variables = [
             ("AWS_ENDPOINT_URL", &url[..]),
             ("AWS_ACCESS_KEY_ID", "a"),
             ("AWS_SECRET_ACCESS_KEY", "b"),
             ("AWS_CA_BUNDLE", bundle),
         ];
-        open_store_in("s3://bucket", &environment(&variables))
-            .await
-            .unwrap()
-            .put(&Path::from("a"), "b".into())
-            .await
+        let store = open_store_in("s3://bucket", &environment(&variables)).await.unwrap();
+        let mut options = PutOptions::default();
+        options.extensions.insert(WritePace::default());
+        store.put_opts(&Path::from("a"), vec![b'b'; size_bytes].into(), options).await
     };
-    put(bundle.path().to_str().unwrap()).await.unwrap();
-    let untrusted = put("").await.unwrap_err();
-    assert!(advice::fix(&untrusted).contains("AWS_CA_BUNDLE"), "{untrusted}");
+    // A paced upload has its own HTTP client.
+    for size_bytes in [1, PIECE_BYTES_MAX + 1] {
+        put(bundle.path().to_str().unwrap(), size_bytes).await.unwrap();
+        let untrusted = put("", size_bytes).await.unwrap_err();
+        assert!(advice::fix(&untrusted).contains("AWS_CA_BUNDLE"), "{untrusted}");
+    }
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use towpath_env::Env;
@@ -17,6 +17,7 @@ use crate::ports::Port;
 
 /// Longest head of a request.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+const BODY_PIECE_BYTES: usize = 256 << 10;
 /// A slow answer comes in this many pieces.
 const SLOW_PIECES: usize = 20;
 
@@ -94,6 +95,19 @@ pub struct Counts {
     pub refused: u64,
 }
 
+/// A request that the proxy has passed on without a fault.
+#[derive(Clone, Debug)]
+pub struct Timed {
+    /// `PUT`, `GET`, …
+    pub method: String,
+    /// With the query.
+    pub path: String,
+    /// When the store had responded, in milliseconds since the epoch.
+    pub ended_ms: i64,
+    /// Includes the round trip.
+    pub took: Duration,
+}
+
 /// A running proxy; its connections end when it is dropped.
 #[derive(Debug)]
 pub struct Proxy {
@@ -111,6 +125,8 @@ struct Fates {
     other_round_trip: Mutex<Option<(String, Duration)>>,
     script: Mutex<VecDeque<Scripted>>,
     counts: Mutex<Counts>,
+    /// `None` until [`Proxy::start_measuring`].
+    timed: Mutex<Option<Vec<Timed>>>,
 }
 
 impl Proxy {
@@ -135,6 +151,7 @@ impl Proxy {
             other_round_trip: Mutex::default(),
             script: Mutex::default(),
             counts: Mutex::default(),
+            timed: Mutex::default(),
         });
         let task = tokio::spawn(serve(listener, fates.clone()));
         Ok(Proxy { port, fates, task })
@@ -165,6 +182,17 @@ impl Proxy {
         self.fates.script.lock().len()
     }
 
+    /// From now on, the proxy has no faults, and times each request. It passes a body on as it arrives, as a network
+    /// does, so that the store notices a client's pace.
+    pub fn start_measuring(&self) {
+        *self.fates.timed.lock() = Some(Vec::new());
+    }
+
+    /// The requests that have ended since the last call.
+    pub fn take_timed(&self) -> Vec<Timed> {
+        self.fates.timed.lock().as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
     /// The counts so far.
     pub fn counts(&self) -> Counts {
         *self.fates.counts.lock()
@@ -178,6 +206,16 @@ impl Drop for Proxy {
 }
 
 impl Fates {
+    async fn wait_for_round_trip(&self, request: &Request) {
+        let round_trip = match &*self.other_round_trip.lock() {
+            Some((path_part, round_trip)) if request.path.contains(path_part) => *round_trip,
+            _ => self.weather.lock().round_trip,
+        };
+        if !round_trip.is_zero() {
+            self.env.sleep(round_trip).await;
+        }
+    }
+
     fn of(&self, request: &Request) -> Option<Fault> {
         let mut script = self.script.lock();
         let fits = |scripted: &Scripted| {
@@ -224,16 +262,36 @@ async fn serve(listener: TcpListener, fates: Arc<Fates>) {
     }
 }
 
+async fn measured_exchange(mut client: TcpStream, request: Request, fates: &Fates) -> Result<()> {
+    let began = fates.env.elapsed();
+    fates.wait_for_round_trip(&request).await;
+    let mut server = TcpStream::connect(&fates.upstream).await?;
+    server.write_all(&request.bytes).await?;
+    let mut rest =
+        BufReader::with_capacity(BODY_PIECE_BYTES, (&mut client).take(request.unread_bytes as u64));
+    tokio::io::copy_buf(&mut rest, &mut server).await?;
+    let mut response = Vec::new();
+    server.read_to_end(&mut response).await?;
+    if let Some(timed) = fates.timed.lock().as_mut() {
+        let took = fates.env.elapsed() - began;
+        timed.push(Timed {
+            method: request.method,
+            path: request.path,
+            ended_ms: Env::real().now_ms(),
+            took,
+        });
+    }
+    Ok(client.write_all(&response).await?)
+}
+
 /// One request and its fate.
 async fn exchange(mut client: TcpStream, fates: &Fates) -> Result<()> {
-    let request = Request::read(&mut client).await?;
-    let round_trip = match &*fates.other_round_trip.lock() {
-        Some((path_part, round_trip)) if request.path.contains(path_part) => *round_trip,
-        _ => fates.weather.lock().round_trip,
-    };
-    if !round_trip.is_zero() {
-        fates.env.sleep(round_trip).await;
+    let mut request = Request::read_head(&mut client).await?;
+    if fates.timed.lock().is_some() {
+        return measured_exchange(client, request, fates).await;
     }
+    request.read_body(&mut client).await?;
+    fates.wait_for_round_trip(&request).await;
     let fault = fates.of(&request);
     {
         let mut counts = fates.counts.lock();
@@ -279,16 +337,17 @@ fn reset(stream: TcpStream) {
     let _ = stream.set_zero_linger();
 }
 
-/// A complete request.
 struct Request {
     method: String,
     path: String,
     /// As it came, without what it says of its connection.
     bytes: Vec<u8>,
+    /// The part of the body that `bytes` lacks.
+    unread_bytes: usize,
 }
 
 impl Request {
-    async fn read(stream: &mut TcpStream) -> Result<Request> {
+    async fn read_head(stream: &mut TcpStream) -> Result<Request> {
         let mut bytes = Vec::new();
         let head_end = loop {
             if let Some(at) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -305,7 +364,7 @@ impl Request {
         let mut words = first.split(' ');
         let method = words.next().unwrap_or_default().to_owned();
         let path = words.next().unwrap_or_default().to_owned();
-        let mut length = 0;
+        let mut length: usize = 0;
         let mut passed = format!("{first}\r\n");
         for line in lines {
             let (name, value) = line.split_once(':').context("a header has a colon")?;
@@ -320,14 +379,19 @@ impl Request {
         }
         passed.push_str("Connection: close\r\n\r\n");
         let mut bytes = passed.into_bytes();
-        let whole = bytes.len() + length;
+        let unread_bytes = length.saturating_sub(body.len());
         bytes.extend(body);
-        while bytes.len() < whole {
-            if stream.read_buf(&mut bytes).await? == 0 {
+        Ok(Request { method, path, bytes, unread_bytes })
+    }
+
+    async fn read_body(&mut self, stream: &mut TcpStream) -> Result<()> {
+        let whole = self.bytes.len() + std::mem::take(&mut self.unread_bytes);
+        while self.bytes.len() < whole {
+            if stream.read_buf(&mut self.bytes).await? == 0 {
                 bail!("no whole body of a request");
             }
         }
-        Ok(Request { method, path, bytes })
+        Ok(())
     }
 
     /// The complete answer; the server closes the connection after it.

@@ -21,7 +21,7 @@ use object_store::{
 use parking_lot::Mutex;
 use rustix::fs::{OFlags, fcntl_setfl};
 
-use crate::disk_pace::{DiskPace, PIECE_BYTES_MAX as PIECE_BYTES};
+use crate::write_pace::{PIECE_BYTES_MAX as PIECE_BYTES, PacedWrite, WritePace};
 
 /// Direct I/O needs the buffer's address, the file offset and the size to be multiples of the disk's block
 /// size. No disk has larger blocks.
@@ -87,7 +87,7 @@ fn sync_parent(path: &FilePath) -> io::Result<()> {
 }
 
 /// Writes an object with direct I/O to a temporary file, then renames it to `path`.
-fn put_directly(path: &FilePath, payload: &PutPayload, pace: Option<&DiskPace>) -> io::Result<()> {
+fn put_directly(path: &FilePath, payload: &PutPayload, pace: Option<&WritePace>) -> io::Result<()> {
     let (file, staged) = stage(path)?;
     // Not as a flag of `open`: where direct I/O is not supported, that fails but still creates the file.
     let direct = fcntl_setfl(&file, OFlags::DIRECT).map_err(io::Error::from);
@@ -116,12 +116,12 @@ fn stage(path: &FilePath) -> io::Result<(File, PathBuf)> {
     }
 }
 
-fn write_pieces(file: &File, payload: &PutPayload, pace: Option<&DiskPace>) -> io::Result<()> {
+fn write_pieces(file: &File, payload: &PutPayload, pace: Option<&WritePace>) -> io::Result<()> {
     let mut memory = vec![0; PIECE_BYTES + ALIGNMENT];
     let start = memory.as_ptr().align_offset(ALIGNMENT);
     let buffer = &mut memory[start..start + PIECE_BYTES];
-    let mut paced = pace.map(DiskPace::begin);
-    let mut next_piece = || paced.as_mut().map_or(PIECE_BYTES, |paced| paced.next_piece());
+    let mut paced = pace.map(WritePace::begin);
+    let mut next_piece = || paced.as_mut().map_or(PIECE_BYTES, PacedWrite::blocking_next_piece);
     let (mut piece_bytes, mut filled, mut position) = (next_piece(), 0, 0);
     for mut chunk in payload.iter().map(Bytes::as_ref) {
         while !chunk.is_empty() {
@@ -151,7 +151,7 @@ impl ObjectStore for Folder {
         let large = payload.content_length() >= PIECE_BYTES;
         if large && matches!(options.mode, PutMode::Overwrite) && options.attributes.is_empty() {
             let (path, same) = (self.files.path_to_filesystem(location)?, payload.clone());
-            let pace = options.extensions.get::<DiskPace>().cloned();
+            let pace = options.extensions.get::<WritePace>().cloned();
             match tokio::task::spawn_blocking(move || put_directly(&path, &same, pace.as_ref())).await? {
                 Ok(()) => {
                     return Ok(PutResult { e_tag: None, version: None, extensions: Default::default() });
@@ -291,7 +291,7 @@ mod tests {
                 std::iter::from_fn(|| (!rest.is_empty()).then(|| rest.split_to(rest.len().min(130_001))));
             let mut options = PutOptions::default();
             if size % 2 == 1 {
-                let pace = DiskPace::default();
+                let pace = WritePace::default();
                 pace.appended(1);
                 options.extensions.insert(pace);
             }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
     ReqwestConnector,
@@ -13,10 +14,12 @@ use tokio::sync::OnceCell;
 use towpath_env::Problem;
 use url::Url;
 
+use super::uploads::UploadClient;
 use crate::log::transfer_time;
+use crate::write_pace::{PIECE_BYTES_MAX, WritePace};
 
 /// Time limit for opening a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for the head of a response, and then for each part of its body. Callers with small requests, or
 /// on which acknowledgements wait, set shorter limits: the shared log, the write-ahead log, the probe.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(32);
@@ -51,12 +54,13 @@ fn options_with(is_plain_http: bool, has_authorities: bool) -> Result<ClientOpti
     Ok(base_options(is_plain_http).with_no_system_certificates(!has_authorities))
 }
 
-/// The options of a client that trusts only the PEM file `path`, which the variable `name` names.
+/// The options of a client that trusts only the PEM file `path`, which the variable `name` names, and the
+/// content of that file.
 pub(super) fn options_trusting(
     name: &str,
     path: &str,
     is_plain_http: bool,
-) -> Result<ClientOptions, Problem> {
+) -> Result<(ClientOptions, Bytes), Problem> {
     let unusable = |why: String| {
         Problem::new(
             format!("{name}={path} cannot be used: {why}"),
@@ -69,7 +73,7 @@ pub(super) fn options_trusting(
     if certificates.is_empty() {
         return Err(unusable("it contains no certificate".to_owned()));
     }
-    Ok(certificates.into_iter().fold(options, ClientOptions::with_root_certificate))
+    Ok((certificates.into_iter().fold(options, ClientOptions::with_root_certificate), pem.into()))
 }
 
 fn base_options(is_plain_http: bool) -> ClientOptions {
@@ -83,38 +87,35 @@ fn base_options(is_plain_http: bool) -> ClientOptions {
 }
 
 /// A client whose time limit grows with the body of a request.
-pub(super) fn client(options: &ClientOptions) -> object_store::Result<HttpClient> {
+pub(super) fn client(options: &ClientOptions, ca_bundle: Option<Bytes>) -> object_store::Result<HttpClient> {
     Ok(HttpClient::new(Clients {
         usual: ReqwestConnector::default().connect(options)?,
-        untimed: OnceCell::new(),
-        untimed_options: options.clone().with_read_timeout_disabled(),
+        uploads: OnceCell::new(),
+        options: options.clone(),
+        ca_bundle,
     }))
 }
 
-/// A client's read timeout includes sending the request, and cannot be set for one request. Large uploads
-/// therefore use a second client without that timeout.
 #[derive(Debug)]
 struct Clients {
     usual: HttpClient,
-    untimed: OnceCell<HttpClient>,
-    untimed_options: ClientOptions,
+    uploads: OnceCell<UploadClient>,
+    options: ClientOptions,
+    ca_bundle: Option<Bytes>,
 }
 
 #[async_trait::async_trait]
 impl HttpService for Clients {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let limit = transfer_time(request.body().content_length() as u64);
-        if limit <= REQUEST_TIMEOUT {
+        let size_bytes = request.body().content_length();
+        let limit = transfer_time(size_bytes as u64).max(REQUEST_TIMEOUT);
+        let is_paced = size_bytes > PIECE_BYTES_MAX && request.extensions().get::<WritePace>().is_some();
+        if limit == REQUEST_TIMEOUT && !is_paced {
             return self.usual.execute(request).await;
         }
-        let connect = || async { ReqwestConnector::default().connect(&self.untimed_options) };
-        let client = self.untimed.get_or_try_init(connect).await;
-        let client = client.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
-        let upload = async {
-            let (head, body) = client.execute(request).await?.into_parts();
-            Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
-        };
-        tokio::time::timeout(limit, upload)
+        let build = || async { UploadClient::new(&self.options, self.ca_bundle.as_deref()) };
+        let client = self.uploads.get_or_try_init(build).await?;
+        tokio::time::timeout(limit, client.send(request))
             .await
             .map_err(|error| HttpError::new(HttpErrorKind::Timeout, error))?
     }
@@ -145,18 +146,28 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn the_time_limit_of_an_upload_grows_with_its_size() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = client(&options_with(true, false).unwrap().with_connect_timeout_disabled()).unwrap();
+        let client = client(&options_with(true, false).unwrap(), None).unwrap();
         let env = towpath_env::Env::seeded(1, 0);
         for (size_bytes, seconds) in [(1_000, 32), (96 << 20, 100)] {
             let mut request = HttpRequest::new(vec![0; size_bytes].into());
             *request.method_mut() = "PUT".parse().unwrap();
             *request.uri_mut() = format!("http://{}/", silent.local_addr().unwrap()).parse().unwrap();
-            let began = env.elapsed();
-            assert_eq!(client.execute(request).await.unwrap_err().kind(), HttpErrorKind::Timeout);
-            assert_eq!((env.elapsed() - began).as_secs(), seconds);
+            // A paused clock would skip to the timeout of the connection.
+            let pause_once_connected = async {
+                let (connection, _) = silent.accept().await.unwrap();
+                connection.readable().await.unwrap();
+                tokio::time::pause();
+                (connection, env.elapsed())
+            };
+            let (response, (_connection, began)) =
+                tokio::join!(client.execute(request), pause_once_connected);
+            assert_eq!(response.unwrap_err().kind(), HttpErrorKind::Timeout);
+            let waited = (env.elapsed() - began).as_secs();
+            assert!((seconds - 3..=seconds).contains(&waited), "{waited} s");
+            tokio::time::resume();
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
 use object_store::path::Path;
@@ -97,12 +98,17 @@ pub async fn locate_store_in(
 pub(super) struct Connector {
     noted: Option<Arc<Mutex<Noted>>>,
     layer: Option<Arc<dyn Fn(HttpClient) -> HttpClient + Send + Sync>>,
+    ca_bundle: Option<Bytes>,
 }
 
 impl Connector {
     pub(super) fn noting() -> (Connector, Arc<Mutex<Noted>>) {
         let noted = Arc::new(Mutex::new(Noted::default()));
-        (Connector { noted: Some(noted.clone()), layer: None }, noted)
+        (Connector { noted: Some(noted.clone()), ..Connector::default() }, noted)
+    }
+
+    pub(super) fn with_ca_bundle(self, ca_bundle: Option<Bytes>) -> Connector {
+        Connector { ca_bundle, ..self }
     }
 
     /// Adds what one kind of store needs for each request.
@@ -122,7 +128,7 @@ impl fmt::Debug for Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let mut client = http::client(options)?;
+        let mut client = http::client(options, self.ca_bundle.clone())?;
         if let Some(layer) = &self.layer {
             client = layer(client);
         }

@@ -10,6 +10,7 @@ mod location;
 mod multipart;
 mod role;
 mod s3;
+mod uploads;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -31,9 +31,12 @@ pub(super) fn client(
     let variables = Variables::new(environment);
     let region = region(&variables)?;
     let address = Address::of(bucket, &region, &variables)?;
-    let options = match variables.get("AWS_CA_BUNDLE") {
-        Some(path) => http::options_trusting("AWS_CA_BUNDLE", path, address.is_plain_http())?,
-        None => http::options(address.is_plain_http())?,
+    let (options, ca_bundle) = match variables.get("AWS_CA_BUNDLE") {
+        Some(path) => {
+            let (options, pem) = http::options_trusting("AWS_CA_BUNDLE", path, address.is_plain_http())?;
+            (options, Some(pem))
+        }
+        None => (http::options(address.is_plain_http())?, None),
     };
     let credentials = Chain::new(variables.clone(), Env::real()).provider();
     let mut builder = builder(environment, &address)
@@ -46,10 +49,10 @@ pub(super) fn client(
     if variables.is_true("AWS_S3_EXPRESS") {
         // The client's own sessions are renewed by the requests that need them.
         builder = builder.with_skip_signature(true).with_checksum_algorithm(Checksum::SHA256);
-        let client = http::client(&options).map_err(invalid)?;
+        let client = http::client(&options, ca_bundle.clone()).map_err(invalid)?;
         sessions = Some(Sessions::new(client, address.bucket_url(bucket), region, credentials));
     }
-    let connector = connector.with_layer(move |client| {
+    let connector = connector.with_ca_bundle(ca_bundle).with_layer(move |client| {
         let client = HttpClient::new(NamingRegion(client));
         match &sessions {
             Some(sessions) => sessions.signing(client),

@@ -15,7 +15,7 @@ use object_store::{
 };
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
-use towpath_shared_log::disk_pace::DiskPace;
+use towpath_shared_log::write_pace::WritePace;
 
 use super::cache::{Block, BlockCache, BlockKey};
 use super::chunk::{byte_range, page_chunks, split_chunk};
@@ -81,8 +81,8 @@ pub struct SegmentStore {
     lanes: Vec<tokio::sync::Mutex<()>>,
     /// As `lanes`, for the indexes of objects.
     index_lanes: Vec<tokio::sync::Mutex<()>>,
-    /// Paces the puts to a folder.
-    pub(crate) disk_pace: DiskPace,
+    pub(crate) write_pace: WritePace,
+    paces_puts: bool,
     metrics: StorageMetrics,
     /// `None`: the store is not a folder.
     pub(super) files: Option<Files>,
@@ -110,7 +110,8 @@ impl SegmentStore {
             spans: Spans::new(),
             damage: KnownDamage::default(),
             index_lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
-            disk_pace: DiskPace::default(),
+            write_pace: WritePace::default(),
+            paces_puts: config.paces_uploads(),
             lanes: (0..FETCH_LANES).map(|_| tokio::sync::Mutex::new(())).collect(),
             metrics,
             files,
@@ -145,7 +146,9 @@ impl SegmentStore {
         let result = retry(&self.env, RetryPolicy::FOREVER, || async {
             let (store, path, payload) = (self.store.clone(), Path::from(key), payload.clone());
             let mut options = PutOptions::default();
-            options.extensions.insert(self.disk_pace.clone());
+            if self.paces_puts {
+                options.extensions.insert(self.write_pace.clone());
+            }
             let put = async move { store.put_opts(&path, payload, options).await };
             // A folder is written by blocking threads. An S3 client hashes the whole object in one poll,
             // which would stall acknowledgements, and it shares its connections with urgent requests.

@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use towpath_shared_log::disk_pace::{DiskPace, PacedWrite};
+use towpath_shared_log::write_pace::{PacedWrite, WritePace};
 
 use super::super::error::WalOpenError;
 
@@ -49,7 +49,7 @@ pub struct DiskFileSystem {
     /// lock when this is dropped or the process dies.
     _lock: File,
     /// Counts the writes to the WAL's files.
-    pace: DiskPace,
+    pace: WritePace,
 }
 
 /// The file that is locked.
@@ -69,9 +69,11 @@ impl DiskFileSystem {
         let locking = format!("lock the WAL directory {}", name());
         let lock = File::create(directory.join(LOCK)).map_err(WalOpenError::io(&locking))?;
         match lock.try_lock() {
-            Ok(()) => {
-                Ok(DiskFileSystem { directory: directory.to_owned(), _lock: lock, pace: DiskPace::default() })
-            }
+            Ok(()) => Ok(DiskFileSystem {
+                directory: directory.to_owned(),
+                _lock: lock,
+                pace: WritePace::default(),
+            }),
             Err(TryLockError::WouldBlock) => Err(WalOpenError::InUse { directory: name() }),
             Err(TryLockError::Error(source)) => Err(WalOpenError::io(locking)(source)),
         }
@@ -88,7 +90,7 @@ impl DiskFileSystem {
             let zeros = vec![0; ZEROS_BYTES];
             let mut left = size_bytes;
             while left > 0 {
-                let piece = paced.as_mut().map_or(left, |paced| left.min(paced.next_piece() as u64));
+                let piece = paced.as_mut().map_or(left, |paced| left.min(paced.blocking_next_piece() as u64));
                 for start in (0..piece).step_by(ZEROS_BYTES) {
                     file.write_all(&zeros[..ZEROS_BYTES.min((piece - start) as usize)])?;
                 }
@@ -152,7 +154,7 @@ impl FileSystem for DiskFileSystem {
     }
 }
 
-struct DiskFile(File, DiskPace);
+struct DiskFile(File, WritePace);
 
 impl WalFile for DiskFile {
     fn write_at(&mut self, position: u64, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {

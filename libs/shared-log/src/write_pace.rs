@@ -1,12 +1,12 @@
-//! Paces background writes to a disk that also serves the write-ahead log.
+//! Paces background writes to a disk or an object store that also serves the write-ahead log.
 //!
-//! Cloud disks limit their throughput. A segment that is written in one burst uses up that budget, and the
-//! `fdatasync` of an acknowledgement then waits for hundreds of milliseconds. The limit is not known, so a
-//! background write instead proceeds in small pieces, only a few times as fast as the log grows. Without
-//! appends, it proceeds at full speed.
+//! Cloud disks, networks and self-hosted stores limit their throughput. A segment that is written in one burst uses
+//! up that budget, and the write of an acknowledgement then waits for hundreds of milliseconds. The limit is not
+//! known, so a background write instead proceeds in small pieces, only a few times as fast as the log grows.
+//! Without appends, it proceeds at full speed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The largest piece. Smaller writes cost more CPU time, so they are used only at low rates.
@@ -19,13 +19,13 @@ const TIMES_APPENDED: u64 = 3;
 const TICK: Duration = Duration::from_millis(4);
 /// Bytes that a background write may write in each tick, in addition: 24 MB/s.
 const BYTES_PER_TICK: u64 = 96_000;
-/// After this many ticks without an append, no acknowledgement is likely to wait for the disk.
+/// After this many ticks without an append, no acknowledgement is likely to wait.
 const IDLE_TICKS: u32 = 25;
 
 /// The appends that background writes yield to. Cheap to clone. As an extension of `PutOptions`, it paces a
-/// large put to a folder.
+/// large put.
 #[derive(Clone, Debug, Default)]
-pub struct DiskPace(Arc<Appends>);
+pub struct WritePace(Arc<Appends>);
 
 #[derive(Debug, Default)]
 struct Appends {
@@ -33,10 +33,22 @@ struct Appends {
     /// The value of `bytes` when a write last found that nothing is appended.
     idle_at_bytes: AtomicU64,
     has_backlog: AtomicBool,
+    /// The number of [`Unpaced`] guards.
+    unpaced: AtomicUsize,
 }
 
-impl DiskPace {
-    /// Counts bytes whose acknowledgement waits for the disk.
+/// No write is paced while this guard exists.
+#[must_use]
+pub struct Unpaced(Arc<Appends>);
+
+impl Drop for Unpaced {
+    fn drop(&mut self) {
+        self.0.unpaced.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl WritePace {
+    /// Counts bytes whose acknowledgement waits for the write-ahead log.
     pub fn appended(&self, bytes: u64) {
         self.0.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -49,6 +61,12 @@ impl DiskPace {
 
     pub fn has_backlog(&self) -> bool {
         self.0.has_backlog.load(Ordering::Relaxed)
+    }
+
+    /// For a caller whose clients wait for a background write.
+    pub fn suspend(&self) -> Unpaced {
+        self.0.unpaced.fetch_add(1, Ordering::Relaxed);
+        Unpaced(self.0.clone())
     }
 
     /// Starts a background write.
@@ -70,33 +88,54 @@ pub struct PacedWrite {
 }
 
 impl PacedWrite {
-    /// Blocks until the next piece may be written, and returns its size.
-    pub fn next_piece(&mut self) -> usize {
+    /// Waits until the next piece may be written, and returns its size.
+    pub async fn next_piece(&mut self) -> usize {
+        loop {
+            if let Some(piece) = self.take_piece() {
+                return piece;
+            }
+            tokio::time::sleep(TICK).await;
+            self.count_tick();
+        }
+    }
+
+    /// As [`PacedWrite::next_piece`], for a thread that may block.
+    pub fn blocking_next_piece(&mut self) -> usize {
         self.next_piece_with(|| std::thread::sleep(TICK))
     }
 
     fn next_piece_with(&mut self, mut wait_a_tick: impl FnMut()) -> usize {
         loop {
-            let appended = self.appends.bytes.load(Ordering::Relaxed);
-            if appended != self.appended {
-                self.credit += TIMES_APPENDED * (appended - self.appended);
-                (self.appended, self.idle_ticks) = (appended, 0);
-            }
-            if self.idle_ticks >= IDLE_TICKS || self.appends.has_backlog.load(Ordering::Relaxed) {
-                self.credit = 0;
-                return PIECE_BYTES_MAX;
-            }
-            let piece = self.credit.min(PIECE_BYTES_MAX as u64) as usize / PIECE_BYTES_MIN * PIECE_BYTES_MIN;
-            if piece > 0 {
-                self.credit -= piece as u64;
+            if let Some(piece) = self.take_piece() {
                 return piece;
             }
             wait_a_tick();
-            self.credit += BYTES_PER_TICK;
-            self.idle_ticks += 1;
-            if self.idle_ticks == IDLE_TICKS {
-                self.appends.idle_at_bytes.store(appended, Ordering::Relaxed);
-            }
+            self.count_tick();
+        }
+    }
+
+    fn take_piece(&mut self) -> Option<usize> {
+        let appended = self.appends.bytes.load(Ordering::Relaxed);
+        if appended != self.appended {
+            self.credit += TIMES_APPENDED * (appended - self.appended);
+            self.appended = appended;
+            self.idle_ticks = 0;
+        }
+        let is_suspended = self.appends.unpaced.load(Ordering::Relaxed) > 0;
+        if self.idle_ticks >= IDLE_TICKS || is_suspended || self.appends.has_backlog.load(Ordering::Relaxed) {
+            self.credit = 0;
+            return Some(PIECE_BYTES_MAX);
+        }
+        let piece = self.credit.min(PIECE_BYTES_MAX as u64) as usize / PIECE_BYTES_MIN * PIECE_BYTES_MIN;
+        self.credit -= piece as u64;
+        (piece > 0).then_some(piece)
+    }
+
+    fn count_tick(&mut self) {
+        self.credit += BYTES_PER_TICK;
+        self.idle_ticks += 1;
+        if self.idle_ticks == IDLE_TICKS {
+            self.appends.idle_at_bytes.store(self.appended, Ordering::Relaxed);
         }
     }
 }
@@ -108,7 +147,7 @@ mod tests {
     const SEGMENT_BYTES: usize = 32 << 20;
 
     /// The duration and the largest piece of a segment's write while the log grows at this rate.
-    fn written(pace: &DiskPace, mb_s: u64) -> (Duration, usize) {
+    fn written(pace: &WritePace, mb_s: u64) -> (Duration, usize) {
         let (mut write, mut took, mut bytes, mut largest) = (pace.begin(), Duration::ZERO, 0, 0);
         while bytes < SEGMENT_BYTES {
             let piece = write.next_piece_with(|| {
@@ -122,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_segment_is_written_in_small_pieces_and_faster_than_the_next_one_fills() {
-        let pace = DiskPace::default();
+        let pace = WritePace::default();
         pace.appended(1);
         let (took, largest) = written(&pace, 10);
         assert!((600..650).contains(&took.as_millis()) && largest == PIECE_BYTES_MIN, "{took:?} {largest}");
@@ -133,8 +172,18 @@ mod tests {
     }
 
     #[test]
+    fn a_write_is_not_paced_during_a_suspension() {
+        let pace = WritePace::default();
+        pace.appended(1);
+        let unpaced = pace.suspend();
+        assert_eq!(written(&pace, 10), (Duration::ZERO, PIECE_BYTES_MAX));
+        drop(unpaced);
+        assert_eq!(written(&pace, 10).1, PIECE_BYTES_MIN);
+    }
+
+    #[test]
     fn a_write_is_not_paced_without_appends_or_with_a_backlog() {
-        let pace = DiskPace::default();
+        let pace = WritePace::default();
         pace.appended(1);
         assert_eq!(written(&pace, 0), (TICK * IDLE_TICKS, PIECE_BYTES_MAX));
         assert_eq!(written(&pace, 0), (Duration::ZERO, PIECE_BYTES_MAX));
