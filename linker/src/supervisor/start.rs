@@ -342,8 +342,7 @@ impl Supervisor {
             ),
             moved => moved,
         };
-        let own_bytes_per_s =
-            plan.link.bandwidth_bytes_per_s_max.saturating_add(plan.diff.bytes_per_s(&plan.link, 1));
+        let own_bytes_per_s = plan.diff.bytes_per_s_with_mirror(&plan.link);
         let shared = Both {
             source: self.shared_clusters.of(&source.name),
             target: self.shared_clusters.of(&target.name),

@@ -661,7 +661,7 @@ impl Default for LinkOptions {
 #[serde(deny_unknown_fields)]
 pub struct DiffOptions {
     /// The maximum number of stored bytes per second that the diff reads from each cluster. The default
-    /// limits only the backlog, and rises to `link.bandwidth_max` for each source broker unless the plan
+    /// limits only the backlog, and rises to twice `link.bandwidth_max` for each source broker unless the plan
     /// lowers that key. A value in the plan limits the total.
     #[doc(alias = "bandwidth_max")]
     pub bandwidth_bytes_per_s_max: u64,
@@ -679,12 +679,26 @@ pub struct DiffOptions {
 }
 
 impl DiffOptions {
-    /// The limit for partitions on this many source brokers. By default, the diff is as fast as the mirror.
+    /// The limit for partitions on this many source brokers. A diff at the mirror's own rate would never catch up.
     pub fn bytes_per_s(&self, link: &LinkOptions, brokers: usize) -> u64 {
-        if self.limits_live_writes() || link.bandwidth_bytes_per_s_max < defaults::BANDWIDTH_BYTES_PER_S_MAX {
+        if !self.follows_mirror(link) {
             return self.bandwidth_bytes_per_s_max;
         }
-        link.bandwidth_bytes_per_s_max.saturating_mul(brokers.max(1) as u64)
+        link.bandwidth_bytes_per_s_max.saturating_mul(2 * brokers.max(1) as u64)
+    }
+
+    /// What the mirror and the diff may together read from one source broker.
+    pub fn bytes_per_s_with_mirror(&self, link: &LinkOptions) -> u64 {
+        let own = if self.follows_mirror(link) {
+            link.bandwidth_bytes_per_s_max
+        } else {
+            self.bandwidth_bytes_per_s_max
+        };
+        link.bandwidth_bytes_per_s_max.saturating_add(own)
+    }
+
+    fn follows_mirror(&self, link: &LinkOptions) -> bool {
+        !self.limits_live_writes() && link.bandwidth_bytes_per_s_max >= defaults::BANDWIDTH_BYTES_PER_S_MAX
     }
 
     /// Whether the plan has a limit of its own, which also applies to the records that producers are writing.

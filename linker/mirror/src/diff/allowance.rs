@@ -2,7 +2,8 @@
 //!
 //! The diff reserves bytes in advance, and reads only what the budget has granted. A
 //! round that waited for the budget would occupy readers that all families share, and would delay the
-//! family's live partitions.
+//! family's live partitions. Behind a mirror with a backlog, it also reserves the next round's bytes, which the
+//! budget grants during this round.
 
 use super::bandwidth::Traffic;
 use super::reader::PartitionRange;
@@ -18,12 +19,17 @@ pub(super) struct Allowance {
 pub(super) struct Candidate<'a> {
     pub range: &'a mut PartitionRange,
     pub traffic: &'a Traffic,
+    pub unmirrored_offsets: i64,
 }
 
 impl Candidate<'_> {
     /// The offset up to which the live writes cover the range.
     fn exempt_to(&self) -> i64 {
         self.range.from.saturating_add_unsigned(self.traffic.live.offsets()).min(self.range.to)
+    }
+
+    fn unmirrored_bytes(&self) -> i64 {
+        self.unmirrored_offsets.saturating_mul(self.traffic.assumed_bytes_per_offset() as i64)
     }
 
     fn backlog_bytes(&self) -> i64 {
@@ -44,7 +50,8 @@ impl Allowance {
     /// `width`. A range may become empty. Returns whether any was shortened.
     pub fn shorten(&mut self, candidates: Vec<Candidate<'_>>, width: i64) -> bool {
         let wanted = candidates.iter().map(Candidate::backlog_bytes).fold(0, i64::saturating_add);
-        let mut granted = self.reserve(wanted);
+        let unmirrored = candidates.iter().map(Candidate::unmirrored_bytes).fold(0, i64::saturating_add);
+        let mut granted = self.reserve(wanted.saturating_add(unmirrored.min(wanted)));
         if wanted == 0 || granted >= wanted {
             return false;
         }
@@ -90,6 +97,36 @@ mod tests {
     use crate::limits::budget::Budgets;
 
     #[tokio::test(start_paused = true)]
+    async fn behind_a_mirror_with_a_backlog_only_the_first_round_waits_for_the_budget() {
+        const ROUND_OFFSETS: i64 = 50_000;
+        for (unmirrored_offsets, expected) in [(1_000_000, 1), (0, 10)] {
+            let env = Env::seeded(1, 0);
+            let budgets = Budgets::new(&env, &Limits::default());
+            let mut allowance = Allowance::new(budgets.for_family("legacy", 0).account(1));
+            let traffic = Traffic::default();
+            let mut deferred_rounds = 0;
+            for _ in 0..10 {
+                let mut shorten = || {
+                    let mut range =
+                        PartitionRange { id: TopicPartition::new("views", 0), from: 0, to: ROUND_OFFSETS };
+                    allowance.shorten(
+                        vec![Candidate { range: &mut range, traffic: &traffic, unmirrored_offsets }],
+                        1,
+                    )
+                };
+                if shorten() {
+                    deferred_rounds += 1;
+                    env.sleep(Duration::from_millis(600)).await;
+                    assert!(!shorten());
+                }
+                env.sleep(Duration::from_millis(600)).await;
+                allowance.spend(ROUND_OFFSETS as u64 * Traffic::BYTES_PER_OFFSET_ASSUMED);
+            }
+            assert_eq!(deferred_rounds, expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn rounds_compare_all_live_writes_and_as_much_backlog_as_the_budget_grants() {
         const OFFSET_BYTES: u64 = 5_000;
         let env = Env::seeded(1, 0);
@@ -106,8 +143,11 @@ mod tests {
             let live_end = round * 30_001;
             ranges[19].to = live_end;
             traffic[19].observe_end(live_end, env.elapsed());
-            let candidates =
-                ranges.iter_mut().zip(&traffic).map(|(range, traffic)| Candidate { range, traffic });
+            let candidates = ranges.iter_mut().zip(&traffic).map(|(range, traffic)| Candidate {
+                range,
+                traffic,
+                unmirrored_offsets: 0,
+            });
             assert!(allowance.shorten(candidates.collect(), 4_096));
             assert_eq!(ranges[19].to, live_end);
             for (range, traffic) in ranges.iter().zip(&mut traffic) {

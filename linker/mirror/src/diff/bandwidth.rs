@@ -1,6 +1,6 @@
 //! Decides how fast the diff reads. All sizes are stored bytes.
 //!
-//! By default the diff reads at the rate of the producers plus the limit of the mirror, so its backlog
+//! By default the diff reads at the rate of the producers plus twice the limit of the mirror, so its backlog
 //! shrinks at that limit however fast they write.
 
 use std::time::Duration;
@@ -170,10 +170,10 @@ mod tests {
     }
 
     #[test]
-    fn with_the_default_plan_the_diff_is_as_fast_as_the_mirror() {
+    fn with_the_default_plan_the_diff_is_twice_as_fast_as_the_mirror() {
         // The mirror reads 5 GB from five brokers in 20 s.
         let seconds = seconds_to_catch_up(&Plan::new("views", "legacy", "towpath"), 5).unwrap();
-        assert!((20..30).contains(&seconds), "{seconds}");
+        assert!((10..16).contains(&seconds), "{seconds}");
     }
 
     #[test]

@@ -144,10 +144,10 @@ impl Diff {
             if let (Some(mirrored), Some(partition)) =
                 (mirror.partition(&range.id), partitions.get(&range.id))
             {
-                by_broker
-                    .entry(mirrored.source_broker)
-                    .or_default()
-                    .push(Candidate { range, traffic: &partition.traffic });
+                let positions = mirrored.replicator.positions_as_source();
+                let unmirrored_offsets = (positions.source_high_watermark - end(&positions)).max(0);
+                let candidate = Candidate { range, traffic: &partition.traffic, unmirrored_offsets };
+                by_broker.entry(mirrored.source_broker).or_default().push(candidate);
             }
         }
         let mut is_deferred = false;

@@ -188,13 +188,14 @@ impl Comparison {
             size.adapt_to_quota(accepted_bytes, source.is_throttled || target.is_throttled);
             let bytes = bytes.source.max(bytes.target);
             let round_trip = source.round_trip.max(target.round_trip);
-            // No bytes arrive during the next request's round trip, so that time is part of the wait.
-            wait = throttle.after(bytes, env).saturating_sub(round_trip);
+            let took = source.took.max(target.took);
+            // The next fetch takes about as long, and that time is part of the wait.
+            wait = throttle.after(bytes, env).saturating_sub(took);
             if source.has_timed_out || target.has_timed_out {
                 // If the network has become slower, a fetch of the same size would time out every time.
                 size.forget_distance();
             } else if wait.is_zero() {
-                size.adapt_to_distance(bytes, source.took.max(target.took), round_trip);
+                size.adapt_to_distance(bytes, took, round_trip);
             }
             self.distance.lock().fetch_size = Some(size);
         }
