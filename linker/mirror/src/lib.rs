@@ -478,6 +478,14 @@ impl Mirror {
         self.partitions.on_route(self.origin(), key)
     }
 
+    /// Those of `ids` that the route reads.
+    pub(crate) fn partitions_among(&self, ids: &[TopicPartition], key: RouteKey) -> Vec<MirroredPartition> {
+        let origin = self.origin();
+        let partitions = self.partitions.read();
+        let known = ids.iter().filter_map(|id| partitions.get(id));
+        known.filter(|mirrored| mirrored.route(origin).key() == key).cloned().collect()
+    }
+
     /// Changes when a partition is added.
     pub fn grown(&self) -> watch::Receiver<()> {
         self.partitions.grown.subscribe()

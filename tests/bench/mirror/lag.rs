@@ -26,6 +26,8 @@ use super::{Measured, Options, figure};
 const BATCHES_PER_S: u32 = 25;
 /// The other partitions receive one small batch in turn, this many per request.
 const PARTITIONS_PER_REQUEST: i32 = 40;
+/// One in this many of the other partitions is observed.
+const QUIET_STEP: usize = 83;
 const SMALL_BATCH_RECORDS: usize = 2;
 /// A new JVM compiles its hot code in this time.
 const WARM_UP: Duration = Duration::from_secs(20);
@@ -61,15 +63,17 @@ const S3_DELAY: Duration = Duration::from_millis(20);
 struct Observed {
     outcome: Outcome,
     lags_ms: Vec<f64>,
+    /// Of a sample of the other partitions.
+    quiet_lags_ms: Vec<f64>,
 }
 
 impl Observed {
     fn cell(&mut self) -> String {
-        match self.outcome {
-            Outcome::Sustained => [50, 99].map(|rank| figure(percentile(&mut self.lags_ms, rank))).join(", "),
-            Outcome::ToolFellBehind => "not sustained".to_owned(),
-            Outcome::ProducersFellBehind => "load not reached".to_owned(),
-        }
+        self.outcome.cell(&mut self.lags_ms)
+    }
+
+    fn quiet_cell(&mut self) -> String {
+        self.outcome.cell(&mut self.quiet_lags_ms)
     }
 }
 
@@ -82,6 +86,14 @@ enum Outcome {
 }
 
 impl Outcome {
+    fn cell(self, lags_ms: &mut [f64]) -> String {
+        match self {
+            Outcome::Sustained => [50, 99].map(|rank| figure(percentile(lags_ms, rank))).join(", "),
+            Outcome::ToolFellBehind => "not sustained".to_owned(),
+            Outcome::ProducersFellBehind => "load not reached".to_owned(),
+        }
+    }
+
     /// Evaluates the results of [`lags`]. A tool that recovers from a stall has sustained the load.
     fn of(partitions: &[Option<Vec<f64>>], scheduled_records: usize) -> Outcome {
         let mut sent_records = 0;
@@ -139,8 +151,14 @@ pub async fn measure(options: &Options) -> Result<Measured> {
     let client = connect(&source.bootstrap()).await?;
     let heading = ["", "The source itself"].into_iter().chain(Column::ALL.map(Column::title));
     let mut cells = vec![Vec::from_iter(heading.map(str::to_owned))];
-    let s3_rows = onto_s3(&source).await?;
-    let compared: &[&[Load]] = if options.only_s3 { &[] } else { &RUNS };
+    let s3_rows = if options.only_many { Vec::new() } else { onto_s3(&source).await? };
+    let compared: &[&[Load]] = if options.only_s3 {
+        &[]
+    } else if options.only_many {
+        &[&[MANY]]
+    } else {
+        &RUNS
+    };
     for &loads in compared {
         let Load { topic, partitions, .. } = loads[0];
         create(&client, topic, partitions).await?;
@@ -162,18 +180,23 @@ pub async fn measure(options: &Options) -> Result<Measured> {
         for (index, load) in loads.iter().enumerate().rev() {
             let name = match load.partitions {
                 PARTITIONS => format!("{} MB/s", load.bytes_per_s / 1_000_000),
-                _ => "5,000 partitions".to_owned(),
+                _ => "5,000 partitions: six busy ones".to_owned(),
             };
             let mut row = vec![name, alone[index].cell()];
             row.extend(runs.iter_mut().map(|run| run[index].cell()));
             cells.push(row);
+            if load.partitions > PARTITIONS {
+                let mut row = vec!["5,000 partitions: the others".to_owned(), alone[index].quiet_cell()];
+                row.extend(runs.iter_mut().map(|run| run[index].quiet_cell()));
+                cells.push(row);
+            }
         }
     }
     cells.extend(s3_rows);
     let about = format!(
         "Each cell has the median and the p99 of the lag in ms, from the producer's send to a consumer, in one window of 10 s after \
          a warm-up. Both Kafka brokers run version {} on tmpfs. The source's lag is the floor. Six partitions each receive 25 batches a \
-         second; the case with 5,000 partitions adds 1,000 small batches a second to the others. MirrorMaker 2 has `linger.ms=0`, \
+         second; the case with 5,000 partitions adds 1,000 small batches a second to the others, of which one in {QUIET_STEP} is observed. MirrorMaker 2 has `linger.ms=0`, \
          and Towpath also compares both sides. The S3 store is SeaweedFS with {S3_DELAY:?} of added latency. A load is *not \
          sustained* if the lag stays above 1 s.",
         options.kafka
@@ -242,15 +265,22 @@ async fn observe_all(
             None => (source.config().bootstrap.join(","), load.topic),
         };
         let readers = (0..PARTITIONS)
+            .chain((PARTITIONS..load.partitions).step_by(QUIET_STEP))
             .map(|partition| lags(&bootstrap, TopicPartition::new(topic, partition), window.clone()));
-        let partitions = tokio::select! {
+        let mut partitions = tokio::select! {
             Err(error) = write(source, load) => return Err(error),
             partitions = try_join_all(readers) => partitions?,
         };
         let scheduled_records = load.bytes_per_s / RECORD_BYTES * WINDOW_MS as usize / 1_000;
-        let outcome = Outcome::of(&partitions, scheduled_records);
+        let quiet = partitions.split_off(PARTITIONS as usize);
+        let outcome = if quiet.contains(&None) {
+            Outcome::ToolFellBehind
+        } else {
+            Outcome::of(&partitions, scheduled_records)
+        };
+        let quiet_lags_ms = quiet.into_iter().flatten().flatten().collect();
         let lags_ms = partitions.into_iter().flatten().flatten().collect();
-        all.push(Observed { outcome, lags_ms });
+        all.push(Observed { outcome, lags_ms, quiet_lags_ms });
     }
     Ok(all)
 }

@@ -79,6 +79,9 @@ struct Options {
     /// Measures only the lag onto a bundled broker on S3.
     #[arg(long, requires = "lag", conflicts_with = "publish")]
     only_s3: bool,
+    /// Measures only the lag with 5,000 partitions.
+    #[arg(long, requires = "lag", conflicts_with_all = ["publish", "only_s3"])]
+    only_many: bool,
     /// Measures what fetch sessions save a source with 2,000 nearly idle partitions.
     #[arg(long, group = "kind")]
     guest: bool,

@@ -34,6 +34,7 @@ mod idle;
 mod large_cutover;
 mod lasting_causes;
 mod ledger;
+mod many_partitions;
 mod mishaps;
 mod network;
 mod only_copy;

@@ -118,6 +118,8 @@ pub fn run_in_this_process() -> ! {
             crate::detection::run().boxed()
         } else if crate::large_cutover::is_selected() {
             crate::large_cutover::run().boxed()
+        } else if crate::many_partitions::is_selected() {
+            crate::many_partitions::run().boxed()
         } else if advice::is_selected() {
             advice::run().boxed()
         } else if agenda::is_active() {

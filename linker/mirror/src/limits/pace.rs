@@ -125,24 +125,28 @@ impl Pace {
     }
 }
 
-/// How long to wait before the next fetch, after one that took `latency` and left nothing unread. A broker
+/// The shortest time between the starts of two fetches of this many partitions without a backlog. A broker
 /// checks every partition of a session in each fetch, about 1 µs each: with thousands of partitions and few
-/// records, a fetch for each record would cost it a third of a core. Records that arrive during the wait
-/// share one fetch.
+/// records, a fetch for each record would cost it a third of a core. Records that arrive meanwhile share one
+/// fetch.
+pub fn fetch_interval(partitions: usize) -> Duration {
+    (INTERVAL_PER_PARTITION * u32::try_from(partitions).unwrap_or(u32::MAX)).min(INTERVAL_MAX)
+}
+
+/// The rest of [`fetch_interval`] after a fetch that took `latency`.
 pub fn rest(partitions: usize, latency: Duration) -> Duration {
-    let apart = REST_PER_PARTITION * u32::try_from(partitions).unwrap_or(u32::MAX);
-    let rest = apart.min(REST_MAX).saturating_sub(latency);
+    let rest = fetch_interval(partitions).saturating_sub(latency);
     if rest < REST_MIN { Duration::ZERO } else { rest }
 }
 
-/// Ten times what a partition costs the broker in a fetch, so that a link which keeps up takes a tenth of a
-/// core.
-const REST_PER_PARTITION: Duration = Duration::from_micros(10);
 /// Shorter waits are skipped, since a timer takes about as long to fire: few partitions are fetched again at
 /// once.
-const REST_MIN: Duration = Duration::from_millis(1);
+pub(crate) const REST_MIN: Duration = Duration::from_millis(1);
+/// Ten times what a partition costs the broker in a fetch, so that a link which keeps up takes a tenth of a
+/// core.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(10);
 /// Longest time that a record may wait for its fetch.
-const REST_MAX: Duration = Duration::from_millis(50);
+const INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// How far one response may exceed the bandwidth limit.
 const BURST: Duration = Duration::from_millis(100);
@@ -168,7 +172,7 @@ mod tests {
         let at_once = Duration::ZERO;
         assert_eq!(rest(2_000, at_once), Duration::from_millis(20));
         assert_eq!(rest(50, at_once), Duration::ZERO);
-        assert_eq!(rest(1_000_000, at_once), REST_MAX);
+        assert_eq!(rest(1_000_000, at_once), INTERVAL_MAX);
         // A long poll has already spared the broker.
         assert_eq!(rest(2_000, Duration::from_millis(500)), Duration::ZERO);
     }

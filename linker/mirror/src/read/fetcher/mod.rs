@@ -5,11 +5,13 @@
 //! and overlaps the target's append of this one; the bytes in flight are limited. The backlog of a distant
 //! broker is read with larger fetches, each of which is spread over several connections, outside the session.
 //! A fetch that the leader may redirect to [`super::followers`] has no session either. A fetcher without news
-//! gives up its session and its connection: see [`crate::idle`].
+//! gives up its session and its connection: see [`crate::idle`]. A fetcher of many partitions polls only its
+//! [`busy`] ones between two fetches of all.
 //!
 //! A topic may be deleted and re-created at any time. Fetches name topics by ID where the source supports it;
 //! elsewhere the ID is looked up before a topic is first read by name, and again after an error.
 
+mod busy;
 mod response;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -29,6 +31,7 @@ use towpath_wire::client::{
     Capability, ClientError, Connection, DISTANT_ROUND_TRIP, FetchConnections, FetchSize, To, TopicPartition,
 };
 
+use self::busy::BusyPartitions;
 use self::response::{PartitionResponse, readable_end, take};
 use super::fetch_session::{FetchParameters, Session, Wanted};
 use super::follower_turns::{FollowerTurns, POLL_INTERVAL};
@@ -38,7 +41,7 @@ use super::worker_fetch::{FetchOptions, Path, RemoteFetches};
 use crate::idle::parking::{Parked, Parking, QuietPartition};
 use crate::idle::shared_session::{SessionKey, Wake};
 use crate::limits::backlog::Backlog;
-use crate::limits::pace::{Pace, rest};
+use crate::limits::pace::{Pace, REST_MIN, fetch_interval};
 use crate::partition::replicator::{FetchAt, Replicator};
 use crate::partition::route::BrokerRoute;
 use crate::{Mirror, MirroredPartition};
@@ -56,6 +59,10 @@ const USUAL_PARTITION_BYTES: usize = 2 << 20;
 const TAIL_BYTES: usize = USUAL_PARTITION_BYTES - 1;
 /// The backoff when none of the broker's partitions can be fetched.
 const NOTHING_TO_READ: Duration = Duration::from_millis(50);
+/// The polls of busy partitions are at least this far apart, because each request counts against a quota.
+const BUSY_POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// It takes about a millisecond to process this many partitions without records.
+const EMPTY_RESPONSES_PER_MS: usize = 1_000;
 /// The connection counts as dead if a response takes this much longer than the long poll.
 pub(crate) const FETCH_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 /// With a bandwidth limit, one fetch requests at most a second's bytes divided by this, to keep the rate
@@ -84,6 +91,7 @@ pub(crate) async fn run(mirror: Arc<Mirror>, route: BrokerRoute, stop: Cancellat
         backlog,
         starved: HashMap::new(),
         common_fetches: CommonFetches::default(),
+        busy: BusyPartitions::default(),
         identified: HashSet::new(),
         compared: HashSet::new(),
     };
@@ -124,6 +132,7 @@ struct Fetcher<'a> {
     /// lists them first.
     starved: HashMap<TopicPartition, Duration>,
     common_fetches: CommonFetches,
+    busy: BusyPartitions,
     /// The topics that are fetched by name, and whose ID has been verified since the last error.
     identified: HashSet<String>,
     /// The partitions whose last mirrored record has been compared with the source's since the last error.
@@ -143,6 +152,18 @@ struct Connected {
     remote: Option<RemoteFetches>,
     size: FetchSize,
     follower_turns: FollowerTurns,
+}
+
+/// The partitions of a fetch, and how long it waits for records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// A long poll of all partitions.
+    All,
+    /// All partitions, without waiting. A broker checks each partition of a long poll again for every new record,
+    /// and the polls of the busy partitions leave few records for this fetch.
+    AllAtOnce,
+    /// A long poll of the busy partitions, outside the session.
+    Busy,
 }
 
 /// The measurements of one fetch.
@@ -223,16 +244,12 @@ impl Fetcher<'_> {
         let has_epochs = connection.versions().offers(Capability::LeaderEpochs);
         let mut parking = Parking::default();
         self.session.restart();
+        let mut scope = Scope::All;
         loop {
             let (mut requested, deferred_by) = self.choose_when_admitted().await;
             let chosen_at = mirror.env.elapsed();
             let poll_time = self.poll_time(&requested, deferred_by);
-            // A session names all topics by ID, or all by name.
-            let by_id = version >= FETCH_BY_TOPIC_ID
-                && requested.iter().all(|requested| !requested.at.topic_id.is_nil());
-            if !by_id {
-                self.identify(connection, &mut requested).await?;
-            }
+            let common_version = self.name_topics(connection, &mut requested, version).await?;
             if requested.is_empty() {
                 if mirror.retire_fetcher(self.route.key()) {
                     return Ok(None);
@@ -240,8 +257,9 @@ impl Fetcher<'_> {
                 mirror.env.sleep(NOTHING_TO_READ).await;
                 continue;
             }
-            let version = if by_id { version } else { version.min(FETCH_BY_TOPIC_ID - 1) };
-            let Some(fetch) = self.fetch(&mut connected, &requested, version, poll_time).await? else {
+            let Some(fetch) =
+                self.fetch(&mut connected, &requested, common_version, poll_time, scope).await?
+            else {
                 continue;
             };
             delays.reset();
@@ -256,18 +274,83 @@ impl Fetcher<'_> {
             } else if fetch.has_backlog {
                 self.note_transfer(&fetch, round_trip);
             }
+            let interval = if fetch.has_backlog { Duration::ZERO } else { fetch_interval(fetch.partitions) };
+            let rest_end = fetch.started + interval;
             self.wait_after(&fetch).await;
-            let quiet = if deferred_by.is_none() { fetch.quiet } else { Vec::new() };
+            scope = Box::pin(self.rest_until(rest_end, fetch.partitions, &mut connected, version)).await?;
+            let quiet = if deferred_by.is_none() && scope == Scope::All { fetch.quiet } else { Vec::new() };
             let key = SessionKey {
                 broker: self.route.broker,
-                version_max: version,
+                version_max: common_version,
                 reads_committed: mirror.produces(),
             };
             if let Some(parked) = parking.after_fetch(mirror, key, has_epochs, quiet) {
                 let connection = self.own_connection(connection).await?;
-                std::mem::take(&mut self.session).close(&connection, version).await?;
+                std::mem::take(&mut self.session).close(&connection, common_version).await?;
                 return Ok(Some(parked));
             }
+        }
+    }
+
+    /// Returns the Fetch version for these partitions. A session names all topics by ID, or all by name.
+    async fn name_topics(
+        &mut self,
+        connection: &Arc<Connection>,
+        requested: &mut Vec<Requested>,
+        version_max: i16,
+    ) -> Result<i16, ClientError> {
+        if version_max >= FETCH_BY_TOPIC_ID && requested.iter().all(|it| !it.at.topic_id.is_nil()) {
+            return Ok(version_max);
+        }
+        self.identify(connection, requested).await?;
+        Ok(version_max.min(FETCH_BY_TOPIC_ID - 1))
+    }
+
+    /// Polls only the busy ones of this many partitions until `end`. Returns the scope of the next fetch.
+    async fn rest_until(
+        &mut self,
+        end: Duration,
+        partitions: usize,
+        connected: &mut Connected,
+        version_max: i16,
+    ) -> Result<Scope, ClientError> {
+        let env = &self.mirror.env;
+        let mut busy = self.busy.select(partitions, env.elapsed());
+        let path = self.path(connected);
+        // A poll would then outlast the rest, or take the records from the leader instead of a follower.
+        if path.round_trip >= DISTANT_ROUND_TRIP || path.has_rack || connected.remote.is_some() {
+            busy.clear();
+        }
+        let mut next_scope = Scope::All;
+        while !busy.is_empty() && env.elapsed() + REST_MIN <= end {
+            let (mut requested, _) = self.choose(self.mirror.partitions_among(&busy, self.route.key()));
+            requested.retain(|it| !it.at.has_more && !it.at.alone);
+            let connection = connected.connections.main().clone();
+            let version = self.name_topics(&connection, &mut requested, version_max).await?;
+            if requested.is_empty() {
+                break;
+            }
+            next_scope = Scope::AllAtOnce;
+            let poll_time = end.saturating_sub(env.elapsed()).max(REST_MIN);
+            let Some(poll) = self.fetch(connected, &requested, version, poll_time, Scope::Busy).await? else {
+                break;
+            };
+            let next_poll_at =
+                end.min(poll.started + fetch_interval(poll.partitions).max(BUSY_POLL_INTERVAL_MIN));
+            self.wait_after(&poll).await;
+            if poll.bytes == 0 {
+                break;
+            }
+            self.sleep_until(next_poll_at).await;
+        }
+        self.sleep_until(end).await;
+        Ok(next_scope)
+    }
+
+    async fn sleep_until(&self, end: Duration) {
+        let wait = end.saturating_sub(self.mirror.env.elapsed());
+        if wait >= REST_MIN {
+            self.mirror.env.sleep(wait).await;
         }
     }
 
@@ -276,7 +359,7 @@ impl Fetcher<'_> {
         let mirror = self.mirror;
         loop {
             let mut awaited = mirror.awaited.subscribe();
-            let limit = match self.choose() {
+            let limit = match self.choose(mirror.partitions_on(self.route.key())) {
                 (requested, Some(limit)) if requested.is_empty() => limit,
                 chosen => return chosen,
             };
@@ -327,6 +410,7 @@ impl Fetcher<'_> {
         requested: &[Requested],
         version: i16,
         poll_time: Duration,
+        scope: Scope,
     ) -> Result<Option<Fetch>, ClientError> {
         let mirror = self.mirror;
         let client = mirror.client(mirror.origin());
@@ -340,10 +424,16 @@ impl Fetcher<'_> {
         let connections = &connected.connections;
         let turns = &mut connected.follower_turns;
         let may_redirect = path.uses_followers && self.may_redirect(turns, requested);
-        let mut single = (requested[0].at.alone || parts > 1 || may_redirect).then(Session::single);
+        let is_alone = requested[0].at.alone;
+        let mut single =
+            (is_alone || parts > 1 || may_redirect || scope == Scope::Busy).then(Session::single);
         let session = single.as_mut().unwrap_or(&mut self.session);
         let started = mirror.env.elapsed();
+        // The other partitions must not wait for a long poll of a single one. A wait time of 0 would abort a read
+        // from tiered storage.
+        let bytes_min = if is_alone || scope == Scope::AllAtOnce { 0 } else { 1 };
         let request = request(mirror, connections.main(), session, version, requested, connected.size)
+            .with_min_bytes(bytes_min)
             .with_max_wait_ms(poll_time.as_millis() as i32);
         let leader = |request| connections.fetch(request, version, parts, poll_time + FETCH_TIMEOUT_MARGIN);
         let Spliced { response, was_redirected, follower_bytes } = if let Some(remote) = &mut connected.remote
@@ -394,7 +484,7 @@ impl Fetcher<'_> {
                 turns.checked(&mirrored.replicator.id, mirrored.leader_epoch, is_intact);
             }
         }
-        if may_redirect && !was_redirected && throttled.is_zero() && !requested[0].at.alone {
+        if may_redirect && !was_redirected && throttled.is_zero() && !is_alone {
             turns.not_offered(started);
         }
         let quiet = if was_redirected { None } else { all_quiet(mirror, requested, &responses) };
@@ -446,9 +536,8 @@ impl Fetcher<'_> {
             if self.pace.limits_until(now + wait) { Bottleneck::LinkBandwidth } else { Bottleneck::Source };
         mirror.fetch_limits.delays.lock().add(cause, wait);
         mirror.metrics.throttled_seconds.inc_by(wait.as_secs_f64());
-        let rest = if fetch.has_backlog { Duration::ZERO } else { rest(fetch.partitions, fetch.latency) };
-        if !wait.max(rest).is_zero() {
-            mirror.env.sleep(wait.max(rest)).await;
+        if !wait.is_zero() {
+            mirror.env.sleep(wait).await;
         }
         if fetch.was_redirected {
             self.wait_for_followers(fetch).await;
@@ -501,10 +590,10 @@ impl Fetcher<'_> {
     /// Selects the partitions of the next fetch: either one that must be fetched alone, or all fetchable ones
     /// with the starved ones first. If partitions with a backlog are left out, this also returns the limit
     /// that defers them.
-    fn choose(&mut self) -> (Vec<Requested>, Option<Bottleneck>) {
+    fn choose(&mut self, candidates: Vec<MirroredPartition>) -> (Vec<Requested>, Option<Bottleneck>) {
         let now = self.mirror.env.elapsed();
-        let mirrored = self.mirror.partitions_on(self.route.key()).into_iter();
-        let mut requested: Vec<Requested> = mirrored
+        let mut requested: Vec<Requested> = candidates
+            .into_iter()
             .filter_map(|mirrored| mirrored.replicator.fetch_at(now).map(|at| Requested { mirrored, at }))
             .collect();
         let postponed = self.backlog.postponed();
@@ -624,7 +713,13 @@ impl Fetcher<'_> {
         // The write-back has no limit, so its partitions stay unknown to `backlog`.
         let reads_source = self.mirror.origin() == Side::Source;
         let unconfirmed = Box::pin(self.compare_last_records(requested, &responses)).await;
-        for response in responses {
+        let empty_from = responses.iter().rposition(|it| it.size_bytes() > 0).map(|last| last + 1);
+        let yield_at = empty_from.filter(|from| responses.len() - from > EMPTY_RESPONSES_PER_MS);
+        for (place, response) in responses.into_iter().enumerate() {
+            // The writer that a chunk has woken waits for this thread.
+            if yield_at == Some(place) {
+                tokio::task::yield_now().await;
+            }
             let (index, data) = (response.index, &response.data);
             let requested = &requested[index];
             let length = response.size_bytes();
@@ -653,6 +748,9 @@ impl Fetcher<'_> {
                 }
             }
             if let Some(chunk) = take(self.mirror, &self.route, requested, response).await {
+                if length > 0 {
+                    self.busy.fetched(id, now);
+                }
                 self.backlog.fetched(id, length as u64, chunk.range.to.abs_diff(chunk.range.from), now);
                 self.mirror.send(chunk).await;
             }
@@ -724,12 +822,8 @@ fn request(
             bytes_max: partition_bytes_max(at) as i32,
         },
     });
-    // The other partitions must not wait for a long poll of a single one. A wait time of 0 would abort a read
-    // from tiered storage.
-    let bytes_min = if requested[0].at.alone { 0 } else { 1 };
     session
         .request(wanted, version >= FETCH_BY_TOPIC_ID)
-        .with_min_bytes(bytes_min)
         .with_isolation_level(mirror.produces().into())
         .with_max_bytes(bytes_max.min(size.bytes()) as i32)
 }
