@@ -5,7 +5,8 @@ use std::str::FromStr;
 use super::load::PARTITIONS;
 
 /// Cases with the same records are adjacent, so that the source is filled once for all of them.
-pub const PUBLISHED_CASES: &str = "orders-zstd,orders-zstd-kafka,orders-zstd-tls,orders-zstd-distant";
+pub const PUBLISHED_CASES: &str =
+    "orders-zstd,orders-zstd-kafka,orders-zstd-kafka-cold,orders-zstd-tls,orders-zstd-distant";
 
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
@@ -31,6 +32,8 @@ pub struct Case {
     pub content: Content,
     /// Whether Towpath's target is Apache Kafka. MirrorMaker 2 always writes to Apache Kafka.
     pub has_kafka_target: bool,
+    /// Whether each round of each tool gets a newly started Apache Kafka.
+    pub is_cold: bool,
     pub has_tls: bool,
     pub is_distant: bool,
     pub is_unlimited: bool,
@@ -56,6 +59,7 @@ impl FromStr for Case {
             name: name.to_owned(),
             content: Content { events, codec, partitions: PARTITIONS, is_steady: false },
             has_kafka_target: false,
+            is_cold: false,
             has_tls: false,
             is_distant: false,
             is_unlimited: false,
@@ -64,6 +68,7 @@ impl FromStr for Case {
         for word in words {
             match word {
                 "kafka" => case.has_kafka_target = true,
+                "cold" => case.is_cold = true,
                 "tls" => case.has_tls = true,
                 "distant" => case.is_distant = true,
                 "unlimited" => case.is_unlimited = true,
@@ -73,7 +78,7 @@ impl FromStr for Case {
                 "2cores" => case.cores = Some(2),
                 _ => {
                     return Err(format!(
-                        "{word} is not one of kafka, tls, distant, unlimited, 60partitions, steady, 1core, 2cores"
+                        "{word} is not one of kafka, cold, tls, distant, unlimited, 60partitions, steady, 1core, 2cores"
                     ));
                 }
             }

@@ -27,7 +27,7 @@ pub struct Figures {
     diff_alone_mb_s: Option<f64>,
     pub cpu_s_per_gb: f64,
     source_cpu_s_per_gb: f64,
-    target_cpu_s_per_gb: f64,
+    pub target_cpu_s_per_gb: f64,
     pub resident_mb: f64,
 }
 

@@ -17,15 +17,17 @@ use super::load::{TOPIC, Written};
 use super::network::{Certificates, KafkaListeners, bundled_broker, tls_address};
 use super::{Measured, Options, events, figure};
 
-const HEADING: [&str; 9] = [
+const HEADING: [&str; 11] = [
     "case",
     "stored, MB",
     "mirrored, MB/s",
     "and compared, MB/s",
     "memory, MB",
     "CPU-s per GB",
+    "target, CPU-s per GB",
     "MM2, MB/s",
     "MM2, CPU-s per GB",
+    "its target, CPU-s per GB",
     "ratio of CPU time",
 ];
 
@@ -57,7 +59,8 @@ pub async fn measure(options: &Options) -> Result<Measured> {
         let mut maker_rounds = HashMap::new();
         for case in cases {
             // The other conditions of a case apply only to Towpath.
-            let maker = maker_rounds.entry((case.has_tls, case.is_distant, case.cores)).or_default();
+            let maker =
+                maker_rounds.entry((case.is_cold, case.has_tls, case.is_distant, case.cores)).or_default();
             let figures = clusters.rounds(case, &written, options, maker).await.context(case.name.clone())?;
             let stored_mb = stored_mb(&clusters.source.kafka, content.partitions)?;
             let row = [vec![case.name.clone(), figure(stored_mb)], figures].concat();
@@ -156,6 +159,9 @@ impl Clusters {
             let target = bundled_broker(&self.bundled_tls, &self.certificates).await?;
             return Ok((target, tls_address(&self.bundled_tls)));
         }
+        if case.is_cold {
+            self.kafka_target = None;
+        }
         let target = match self.kafka_target.take() {
             Some(running) => running,
             None => KafkaListeners::start(self.source.kafka.version(), &self.certificates).await?,
@@ -212,13 +218,15 @@ fn stored_mb(source: &Kafka, partitions: i32) -> Result<f64> {
 }
 
 fn cells(towpath: &[Figures], maker: &[Figures]) -> Vec<String> {
-    let columns: [Vec<f64>; 7] = [
+    let columns: [Vec<f64>; 9] = [
         towpath.iter().map(|round| round.mirrored_mb_s).collect(),
         towpath.iter().filter_map(|round| round.compared_mb_s).collect(),
         towpath.iter().map(|round| round.resident_mb).collect(),
         towpath.iter().map(|round| round.cpu_s_per_gb).collect(),
+        towpath.iter().map(|round| round.target_cpu_s_per_gb).collect(),
         maker.iter().map(|round| round.mirrored_mb_s).collect(),
         maker.iter().map(|round| round.cpu_s_per_gb).collect(),
+        maker.iter().map(|round| round.target_cpu_s_per_gb).collect(),
         maker.iter().zip(towpath).map(|(theirs, ours)| theirs.cpu_s_per_gb / ours.cpu_s_per_gb).collect(),
     ];
     columns.map(|values| spread(values).map(|(_, cell)| cell).unwrap_or_default()).to_vec()
@@ -238,6 +246,7 @@ fn method(options: &Options) -> String {
          links the plan that `discover` writes, with the default bandwidth limits, to the bundled broker. MirrorMaker 2 (MM2) writes \
          the same codec to one Apache Kafka broker, is tuned for throughput, and compares nothing.\n\n\
          - `kafka`: Towpath also writes to that Apache Kafka broker. The rounds of MM2 are those of the case without this word.\n\
+         - `cold`: each round of each tool has a newly started target. Otherwise one uncounted round of Towpath warms the target up.\n\
          - `tls`: each tool connects to both clusters with TLS.\n\
          - `distant`: a proxy adds {round_trip_ms} ms to each round trip to the source. It does not simulate TCP windows or packet loss.\n\
          - `unlimited`: Towpath's bandwidth limits are lifted. In the other cases, they may cap its rates.\n\
