@@ -11,14 +11,15 @@ import subprocess
 import tempfile
 import time
 from contextlib import ExitStack
+from functools import partial
 
-from confluent_kafka import ConsumerGroupTopicPartitions
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 from daemon import Daemon
-from sizes import Estate, Size, Usage, binaries, line
+from sizes import STEP_MAX_S, Estate, Size, Usage, binaries, line
 from waiting import until
 
 PARTITIONS = 3
+OFFSETS_PARTITIONS = 50
 
 
 class Kafka:
@@ -47,6 +48,14 @@ def descendants(pid: int) -> list[int]:
     return found
 
 
+def has_coordinator(consumer: Consumer) -> bool:
+    try:
+        consumer.committed([TopicPartition("unused", 0)], timeout=STEP_MAX_S)
+    except KafkaException:
+        return False
+    return True
+
+
 class KafkaEstate(Estate):
     def __init__(self, binary: str, folder: str, source: Kafka, target: Kafka) -> None:
         self.binary, self.folder = binary, folder
@@ -60,15 +69,13 @@ class KafkaEstate(Estate):
         self.daemons = [self.service]
 
     def fill(self, size: Size) -> None:
-        """A new broker rejects commits until it has created and loaded `__consumer_offsets`."""
-        admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{self.source.port}"})
-
-        def has_coordinators() -> bool:
-            groups = [ConsumerGroupTopicPartitions(f"unused-{n}") for n in range(size.families)]
-            fetches = [admin.list_consumer_group_offsets([group])[group.group_id] for group in groups]
-            return all(fetch.exception() is None for fetch in fetches)
-
-        until("the source has group coordinators", has_coordinators)
+        """A new broker rejects commits until it has loaded each partition of `__consumer_offsets`. librdkafka's admin
+        client then crashes or hangs, so a consumer checks them."""
+        for partition in range(OFFSETS_PARTITIONS):
+            # The hashes of these names are consecutive.
+            group = f"unused-{chr(ord('A') + partition)}"
+            with Consumer({"bootstrap.servers": f"127.0.0.1:{self.source.port}", "group.id": group}) as consumer:
+                until("the source has group coordinators", partial(has_coordinator, consumer))
         super().fill(size)
 
     def other_cpu_s(self) -> float:
