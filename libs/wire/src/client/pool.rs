@@ -90,11 +90,6 @@ impl Pool {
         }
     }
 
-    /// Whether no open connection leads to a near broker.
-    pub(super) fn is_distant(&self) -> bool {
-        self.slots.lock().values().all(|slot| slot.current.lock().as_ref().is_none_or(|it| it.is_distant()))
-    }
-
     fn borrow_into(&self, slot: &Slot, address: &str) -> Option<Arc<Connection>> {
         let connection = self.spares.get()?.take(address)?;
         slot.fill(&connection);

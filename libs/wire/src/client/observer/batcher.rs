@@ -19,9 +19,6 @@ use crate::client::{Client, ClientError, ClusterMetadata, TopicPartition};
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// The same for the batches of one client, whose callers may have paused their consumers.
 const URGENT_RESPONSE_MAX: Duration = Duration::from_millis(500);
-/// The longest time for which one client's queries wait for its previous request of their kind. A near broker that takes
-/// so long is busy, and gets fewer requests this way. With a distant cluster, the wait would only lengthen a pause.
-const TURN_MAX: Duration = Duration::from_millis(25);
 
 const BROKERS_MAX: usize = 1_000;
 const TOPICS_MAX: usize = 500;
@@ -99,7 +96,6 @@ impl Client {
                     client,
                     request,
                     linger: member.linger(),
-                    turn_max: Duration::ZERO,
                     timeout: RESPONSE_MAX + member.tolerance(),
                 };
                 let outcomes = tokio::select! {
@@ -112,12 +108,10 @@ impl Client {
                 }
             }
             let own = kind(&member.own_batchers);
-            let turn = own.turn.try_lock();
-            if turn.is_err() {
+            let unbatched = own.unbatched.try_lock();
+            if unbatched.is_err() {
                 let client = self.without_retries();
-                let turn_max = if self.inner.pool.is_distant() { Duration::ZERO } else { TURN_MAX };
-                let sender =
-                    Sender { client, request, linger: LINGER_MIN, turn_max, timeout: URGENT_RESPONSE_MAX };
+                let sender = Sender { client, request, linger: LINGER_MIN, timeout: URGENT_RESPONSE_MAX };
                 if let Some(outcomes) = own.query(sender, &keys).await {
                     return Ok(outcomes);
                 }
@@ -131,8 +125,8 @@ pub(in crate::client) struct Batcher<K, V> {
     suspension: Arc<Suspension>,
     /// Limits the size of a response.
     keys_max: usize,
-    /// Locked while one client's query or batch is in flight.
-    turn: tokio::sync::Mutex<()>,
+    /// Locked by the query that was sent at once.
+    unbatched: tokio::sync::Mutex<()>,
     /// A client adds only as many queries as it has concurrent callers.
     waiting: Mutex<Vec<Query<K, V>>>,
 }
@@ -142,8 +136,6 @@ struct Sender<K, V> {
     client: Client,
     request: Request<K, V>,
     linger: Duration,
-    /// How long the batch goes on collecting queries while the previous request is in flight.
-    turn_max: Duration,
     timeout: Duration,
 }
 
@@ -164,7 +156,7 @@ where
 {
     fn new(suspension: &Arc<Suspension>, keys_max: usize) -> Arc<Batcher<K, V>> {
         let suspension = suspension.clone();
-        Arc::new(Batcher { suspension, keys_max, turn: Default::default(), waiting: Mutex::default() })
+        Arc::new(Batcher { suspension, keys_max, unbatched: Default::default(), waiting: Mutex::default() })
     }
 
     /// Adds a query to the next requests. `None` if the caller must send its own request.
@@ -188,10 +180,6 @@ where
         Box::pin(async move {
             let env = sender.client.env();
             env.sleep(sender.linger).await;
-            let mut turn = self.turn.try_lock().ok();
-            if turn.is_none() && !sender.turn_max.is_zero() {
-                turn = tokio::time::timeout(sender.turn_max, self.turn.lock()).await.ok();
-            }
             // A broker handles them in turn anyway. If they were sent together, the wait for the earlier ones
             // would count towards the timeout, and a large estate would look like a broker that hangs.
             for batch in self.take_batches() {
@@ -200,7 +188,6 @@ where
                 }
                 self.send(&sender, batch).await;
             }
-            drop(turn);
         })
     }
 
