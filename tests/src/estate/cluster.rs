@@ -21,9 +21,10 @@ use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, Wri
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, BrokerId, CreatePartitionsResponse, CreateTopicsRequest,
     CreateTopicsResponse, DeleteRecordsRequest, DescribeGroupsResponse, EndTxnResponse, FetchRequest,
-    FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, JoinGroupRequest,
-    JoinGroupResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse, OffsetFetchResponse,
-    ProduceRequest, ProduceResponse, ProducerId, ResponseHeader, TopicName, WriteTxnMarkersRequest,
+    FetchResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, InitProducerIdResponse,
+    JoinGroupRequest, JoinGroupResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
+    OffsetFetchResponse, ProduceRequest, ProduceResponse, ProducerId, ResponseHeader, TopicName,
+    WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use parking_lot::Mutex;
@@ -114,6 +115,8 @@ pub struct Rules {
     pub has_unmuted: bool,
     /// WriteTxnMarkers is not offered.
     pub denies_markers: bool,
+    /// InitProducerId requests fail with `CLUSTER_AUTHORIZATION_FAILED`.
+    pub denies_producer_ids: bool,
     /// EndTxn requests fail with `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`.
     pub denies_end_txn: bool,
     /// The tests' partition gets another marker after each successful EndTxn, as if a coordinator had sent it
@@ -456,6 +459,11 @@ impl Relay {
                     .with_name(TopicName(TOPIC.into()))
                     .with_error_code(violation);
                 let response = CreatePartitionsResponse::default().with_results(vec![result]);
+                encoded(head.correlation_id, version, &response).map(Some)
+            }
+            Ok(ApiKey::InitProducerId) if rules.denies_producer_ids => {
+                let code = ResponseError::ClusterAuthorizationFailed.code();
+                let response = InitProducerIdResponse::default().with_error_code(code);
                 encoded(head.correlation_id, version, &response).map(Some)
             }
             Ok(ApiKey::EndTxn) if rules.denies_end_txn => {

@@ -53,8 +53,7 @@ pub async fn map_last_batches(
         mapping.lock().set_lost(Side::Target, Some(end..from));
         return Ok(());
     }
-    let never_used = Author { id: i64::MIN, epoch: 0, sequence: 0 };
-    let author = mapping.lock().author(Side::Target).unwrap_or(never_used);
+    let author = mapping.lock().author(Side::Target).unwrap_or(Author::NEVER_USED);
     let mut batches = tail_batches(&LogReader::of(target, id), from..end, author).await?;
     // A producer that already writes to the target has extended the log since `end` was listed.
     batches.retain(|batch| batch.offsets.start < end);

@@ -202,7 +202,7 @@ impl Mirror {
             return Ok(());
         }
         let IdlePartition { replicator, flight, from, author, probe } = resting;
-        let (client, id) = (self.client(side), &replicator.id);
+        let id = &replicator.id;
         let (batches, new_author) = match author {
             Some(author) => {
                 let mut tail = self.read_tail(replicator, side, *from..end, *author).await?;
@@ -212,15 +212,14 @@ impl Mirror {
                 (tail, None)
             }
             None => {
-                let given = self.tails.authors[side].get_or_try_init(|| new_producer(client)).await?;
-                let author = Author::new(*given);
+                let author = self.first_author(side).await?;
                 // Padding needs no producer ID, so a previous service may have written some.
                 let tail = if self.features.keeps_offsets && *from < end {
-                    self.read_tail(replicator, side, *from..end, author).await?
+                    self.read_tail(replicator, side, *from..end, author.unwrap_or(Author::NEVER_USED)).await?
                 } else {
                     vec![TailBatch { offsets: *from..end, sequence: None, is_padding: false }]
                 };
-                (tail, Some(author))
+                (tail, author)
             }
         };
         let mut has_probe = false;
@@ -269,12 +268,29 @@ impl Mirror {
         }
         replicator.sync_with_mapping(&mapping);
         self.copy_soon(id, &mapping, side);
-        if flight.is_unknown || mapping.author(side) != *author {
+        // Without a producer ID the outcome stays unknown, so that the next check requests one again.
+        if mapping.author(side).is_some() && (flight.is_unknown || mapping.author(side) != *author) {
             mapping.reset_in_flight(false);
             replicator.rewind_all();
         }
         self.progressed();
         Ok(())
+    }
+
+    /// `None` if the source denies a producer ID. That stops the write-back, but a completion must still find the
+    /// direct writes.
+    async fn first_author(&self, side: Side) -> Result<Option<Author>, ClientError> {
+        match self.tails.authors[side].get_or_try_init(|| new_producer(self.client(side))).await {
+            Ok(identity) => Ok(Some(Author::new(*identity))),
+            Err(error)
+                if side == Side::Source
+                    && error.code() == Some(ResponseError::ClusterAuthorizationFailed) =>
+            {
+                self.report_denial();
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Whether the other side's record at offset `copy` equals the record at `offset` of `side`. False if one of them

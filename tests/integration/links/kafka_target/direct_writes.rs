@@ -310,3 +310,21 @@ async fn a_producer_that_remains_on_the_target_after_a_rollback_is_shown_and_blo
     assert_fails_with(&cancelled, "a producer may still write to");
     estate.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn direct_writes_are_found_while_the_source_denies_the_write_back_a_producer_id() {
+    let estate = Estate::start(&[]).await;
+    write(&estate.source, "a", Some("mirrored"), 0).await;
+    assert_done(&estate.try_link_groups(&[]).await);
+    estate.mirrored(Side::Source, 1).await;
+    estate.source.rules.lock().denies_producer_ids = true;
+    assert_done(&estate.move_producers(MoveKind::Cutover).await);
+    let mirror = estate.service.family(FAMILY).unwrap().link.mirror.clone();
+    assert!(mirror.strays().await.unwrap().is_empty());
+
+    write(&estate.target, "b", Some("moved"), 0).await;
+    estate.source.rules.lock().denies_producer_ids = false;
+    settled(&estate).await;
+    assert_eq!(values(&estate.source).await, values(&estate.target).await);
+    estate.stop().await;
+}

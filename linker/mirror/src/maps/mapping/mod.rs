@@ -70,6 +70,9 @@ pub struct Author {
 }
 
 impl Author {
+    /// Matches no batch of any log.
+    pub(crate) const NEVER_USED: Author = Author { id: i64::MIN, epoch: 0, sequence: 0 };
+
     /// A producer that has not written any record.
     pub fn new(given: ProducerIdentity) -> Author {
         Author { id: given.producer_id, epoch: given.producer_epoch, sequence: 0 }
