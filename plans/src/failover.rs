@@ -90,10 +90,10 @@ pub struct Tail {
     pub uncopied: u64,
     /// False if a transaction was still open on the source, or the partition has halted.
     pub is_counted: bool,
-    /// Present if only a timestamp showed that the source had not reassigned the offsets before the boundary. The
-    /// counts are then lower bounds.
+    /// Present if no record could be compared to show that the source had not reassigned the offsets before the
+    /// boundary. The counts are then lower bounds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub relies_on_timestamp: bool,
+    pub has_unverified_boundary: bool,
     /// The application that has computed these records again on the target; absent for an ordinary topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recomputed_by: Option<String>,
@@ -258,7 +258,7 @@ impl Failover {
 
 impl Tail {
     pub fn is_exact(&self) -> bool {
-        self.is_counted && !self.relies_on_timestamp
+        self.is_counted && !self.has_unverified_boundary
     }
 }
 
@@ -416,7 +416,7 @@ mod tests {
             records: 50,
             uncopied: 50,
             is_counted: false,
-            relies_on_timestamp: false,
+            has_unverified_boundary: false,
             recomputed_by: None,
             offsets_on_target: 80,
         });

@@ -40,10 +40,10 @@ async fn end_suspension(running: &Running) -> Result<(), LinkerError> {
         failover.boundaries.iter().map(|boundary| link.mirror.check_boundary(boundary, failover_ms)),
     );
     let checks: Vec<_> = stream::iter(checks).buffered(CHECKS_AT_ONCE).try_collect().await?;
-    let mut only_timestamps = BTreeSet::new();
+    let mut unverified = BTreeSet::new();
     for (boundary, check) in failover.boundaries.iter().zip(checks) {
-        if check == BoundaryCheck::OnlyTimestamp {
-            only_timestamps.insert(partition_of(boundary));
+        if check == BoundaryCheck::Unverified {
+            unverified.insert(partition_of(boundary));
         }
     }
     if failover.returned_ms.is_none() {
@@ -54,7 +54,7 @@ async fn end_suspension(running: &Running) -> Result<(), LinkerError> {
         if failover.boundaries.iter().any(|boundary| boundary.tail.is_none()) {
             Box::pin(check_producers_were_authorized(link)).await?;
         }
-        Box::pin(record_return(link, &only_timestamps)).await?;
+        Box::pin(record_return(link, &unverified)).await?;
     }
     link.mirror.follow_failover(link.failover().as_ref());
     Ok(())
@@ -92,9 +92,9 @@ async fn check_producers_were_authorized(link: &Link) -> Result<(), LinkerError>
     ))
 }
 
-async fn record_return(link: &Link, only_timestamps: &BTreeSet<TopicPartition>) -> Result<(), LinkerError> {
+async fn record_return(link: &Link, unverified: &BTreeSet<TopicPartition>) -> Result<(), LinkerError> {
     let Some(mut failover) = link.failover() else { return Ok(()) };
-    count_tails(link, &mut failover.boundaries, only_timestamps).await?;
+    count_tails(link, &mut failover.boundaries, unverified).await?;
     let at_ms = link.env.now_ms();
     failover.returned_ms = Some(at_ms);
     link.mirror.maps.save().await?;
@@ -107,7 +107,7 @@ async fn record_return(link: &Link, only_timestamps: &BTreeSet<TopicPartition>) 
 async fn count_tails(
     link: &Link,
     boundaries: &mut [Boundary],
-    only_timestamps: &BTreeSet<TopicPartition>,
+    unverified: &BTreeSet<TopicPartition>,
 ) -> Result<(), LinkerError> {
     let mirror = &link.mirror;
     let mut ids = Vec::from_iter(boundaries.iter().map(partition_of));
@@ -146,7 +146,7 @@ async fn count_tails(
             records,
             uncopied: records,
             is_counted: !is_halted && is_decided && !is_deleted,
-            relies_on_timestamp: only_timestamps.contains(&id),
+            has_unverified_boundary: unverified.contains(&id),
             recomputed_by: link.journal.with(|recorded| recomputed_by(link, recorded, &id.topic)),
             offsets_on_target: u64::try_from(target_end - boundary.target_offset).unwrap_or(0),
         });

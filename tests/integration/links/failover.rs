@@ -633,6 +633,17 @@ async fn a_tail_is_a_lower_bound_if_only_a_timestamp_supports_its_boundary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_tail_is_a_lower_bound_if_the_offsets_before_its_boundary_have_expired() {
+    let sites = with_reassigned_offsets(Target::Kafka, 12).await;
+    let deleted = delete_records(&sites.source.client, &[(partition(), 110)]).await.unwrap();
+    assert!(deleted.values().all(Result::is_ok), "{deleted:?}");
+    let sites = sites.restarted().await;
+    let summary = sites.return_source().await.summary();
+    assert!(summary.contains("the tail has at least 2 records"), "{summary}");
+    sites.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_journal_has_the_checksum_of_the_last_record() {
     let sites = Sites::start(Target::Kafka, &[GROUP]).await;
     sites.lose_source();

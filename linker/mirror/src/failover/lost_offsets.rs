@@ -27,12 +27,16 @@ pub async fn read_last_record(
     boundary: &Boundary,
     mapping: &SharedOffsetMapping,
 ) -> Result<Option<RecordIdentity>, ClientError> {
-    let copy = mapping.lock().last_counterpart(Side::Source, boundary.source_offset) - 1;
-    if copy < mapping.lock().start().target {
-        return Ok(None);
-    }
+    let Some(copy) = last_copy(boundary, mapping) else { return Ok(None) };
     let Some(source_offset) = mapping.lock().record(Side::Target, copy) else { return Ok(None) };
     read_copy(target, &partition_of(boundary), source_offset, copy).await
+}
+
+/// The target's offset of the last record that was mirrored before the boundary.
+fn last_copy(boundary: &Boundary, mapping: &SharedOffsetMapping) -> Option<i64> {
+    let mapping = mapping.lock();
+    let copy = mapping.last_counterpart(Side::Source, boundary.source_offset) - 1;
+    (copy >= mapping.start().target).then_some(copy)
 }
 
 /// `None` if the target has removed its record at offset `copy`, or the batch cannot be decoded.
@@ -77,8 +81,9 @@ fn checksum(record: &RecordView) -> u32 {
 pub enum BoundaryCheck {
     /// The record was compared, or the partition has halted, or it has no record that needs a check.
     Conclusive,
-    /// The record could not be compared, and its timestamp is not later than the failover.
-    OnlyTimestamp,
+    /// The source has removed all its records before the boundary. Or the last one could not be compared, and its
+    /// timestamp is not later than the failover.
+    Unverified,
 }
 
 impl Mirror {
@@ -198,7 +203,13 @@ impl Search<'_> {
     /// be compared is new if its timestamp is after `new_after_ms`.
     async fn check_last(&self, offsets: Range<i64>, new_after_ms: i64) -> Result<Verdict, ClientError> {
         let Some(witness) = self.last_witness(offsets).await? else {
-            return Ok(Verdict::Kept(BoundaryCheck::Conclusive));
+            // Records at reassigned offsets may have expired with the others.
+            let has_mirrored = last_copy(self.boundary, self.mapping).is_some();
+            return Ok(Verdict::Kept(if has_mirrored {
+                BoundaryCheck::Unverified
+            } else {
+                BoundaryCheck::Conclusive
+            }));
         };
         let saved = self.boundary.last_record.clone().filter(|last| last.source_offset == witness.offset);
         let copy = match witness.expected {
@@ -212,7 +223,7 @@ impl Search<'_> {
             if witness.timestamp_ms > new_after_ms {
                 return Ok(Verdict::Reassigned(witness));
             }
-            return Ok(Verdict::Kept(BoundaryCheck::OnlyTimestamp));
+            return Ok(Verdict::Kept(BoundaryCheck::Unverified));
         };
         // After a write-back, it is the source that may have replaced the timestamp.
         let compares_timestamps = witness.has_create_time && copy.has_create_time;
