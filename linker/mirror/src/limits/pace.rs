@@ -135,7 +135,12 @@ pub fn fetch_interval(partitions: usize) -> Duration {
 
 /// The rest of [`fetch_interval`] after a fetch that took `latency`.
 pub fn rest(partitions: usize, latency: Duration) -> Duration {
-    let rest = fetch_interval(partitions).saturating_sub(latency);
+    rest_between(latency, fetch_interval(partitions))
+}
+
+/// The time from `now` to `end`, unless it is too short for a timer.
+pub(crate) fn rest_between(now: Duration, end: Duration) -> Duration {
+    let rest = end.saturating_sub(now);
     if rest < REST_MIN { Duration::ZERO } else { rest }
 }
 

@@ -13,6 +13,7 @@
 
 mod busy;
 mod response;
+mod rest;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -41,7 +42,7 @@ use super::worker_fetch::{FetchOptions, Path, RemoteFetches};
 use crate::idle::parking::{Parked, Parking, QuietPartition};
 use crate::idle::shared_session::{SessionKey, Wake};
 use crate::limits::backlog::Backlog;
-use crate::limits::pace::{Pace, REST_MIN, fetch_interval};
+use crate::limits::pace::{Pace, fetch_interval};
 use crate::partition::replicator::{FetchAt, Replicator};
 use crate::partition::route::BrokerRoute;
 use crate::{Mirror, MirroredPartition};
@@ -59,8 +60,6 @@ const USUAL_PARTITION_BYTES: usize = 2 << 20;
 const TAIL_BYTES: usize = USUAL_PARTITION_BYTES - 1;
 /// The backoff when none of the broker's partitions can be fetched.
 const NOTHING_TO_READ: Duration = Duration::from_millis(50);
-/// The polls of busy partitions are at least this far apart, because each request counts against a quota.
-const BUSY_POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// It takes about a millisecond to process this many partitions without records.
 const EMPTY_RESPONSES_PER_MS: usize = 1_000;
 /// The connection counts as dead if a response takes this much longer than the long poll.
@@ -304,54 +303,6 @@ impl Fetcher<'_> {
         }
         self.identify(connection, requested).await?;
         Ok(version_max.min(FETCH_BY_TOPIC_ID - 1))
-    }
-
-    /// Polls only the busy ones of this many partitions until `end`. Returns the scope of the next fetch.
-    async fn rest_until(
-        &mut self,
-        end: Duration,
-        partitions: usize,
-        connected: &mut Connected,
-        version_max: i16,
-    ) -> Result<Scope, ClientError> {
-        let env = &self.mirror.env;
-        let mut busy = self.busy.select(partitions, env.elapsed());
-        let path = self.path(connected);
-        // A poll would then outlast the rest, or take the records from the leader instead of a follower.
-        if path.round_trip >= DISTANT_ROUND_TRIP || path.has_rack || connected.remote.is_some() {
-            busy.clear();
-        }
-        let mut next_scope = Scope::All;
-        while !busy.is_empty() && env.elapsed() + REST_MIN <= end {
-            let (mut requested, _) = self.choose(self.mirror.partitions_among(&busy, self.route.key()));
-            requested.retain(|it| !it.at.has_more && !it.at.alone);
-            let connection = connected.connections.main().clone();
-            let version = self.name_topics(&connection, &mut requested, version_max).await?;
-            if requested.is_empty() {
-                break;
-            }
-            next_scope = Scope::AllAtOnce;
-            let poll_time = end.saturating_sub(env.elapsed()).max(REST_MIN);
-            let Some(poll) = self.fetch(connected, &requested, version, poll_time, Scope::Busy).await? else {
-                break;
-            };
-            let next_poll_at =
-                end.min(poll.started + fetch_interval(poll.partitions).max(BUSY_POLL_INTERVAL_MIN));
-            self.wait_after(&poll).await;
-            if poll.bytes == 0 {
-                break;
-            }
-            self.sleep_until(next_poll_at).await;
-        }
-        self.sleep_until(end).await;
-        Ok(next_scope)
-    }
-
-    async fn sleep_until(&self, end: Duration) {
-        let wait = end.saturating_sub(self.mirror.env.elapsed());
-        if wait >= REST_MIN {
-            self.mirror.env.sleep(wait).await;
-        }
     }
 
     /// As [`Fetcher::choose`], but waits while a limit defers every partition.
