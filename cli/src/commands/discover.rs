@@ -27,7 +27,7 @@ use towpath_wire::client::{Client, ClientConfig, ClientProperties};
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
 use crate::service::Talk;
-use crate::setup::{ExistingTarget, Setup, SetupWritten, SourceDefaults};
+use crate::setup::{ExistingTarget, KeptSetup, Setup, SetupWritten, SourceDefaults};
 use crate::show;
 
 /// The source's name in plans if no configuration names it.
@@ -64,7 +64,8 @@ pub struct Arguments {
     /// Scan CLUSTER as this service configuration defines it [default: show the service's latest scan]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The target cluster's name in plans [default: the only other configured cluster, or else target]
+    /// The target cluster's name in plans [default: the only other configured cluster, or else target].
+    /// HOST:PORT means --target-bootstrap
     #[arg(long, value_name = "CLUSTER")]
     target: Option<String>,
     /// Write the plan of each family to DIR/FAMILY.yaml. With --bootstrap or --command-config, also write the
@@ -103,6 +104,40 @@ pub struct Arguments {
     pub talk: Talk,
 }
 
+impl Arguments {
+    /// A service configuration may use any text as a name, so there the value stays one.
+    fn take_target_address(&mut self) -> Result<(), Failure> {
+        let is_address = |text: &mut String| {
+            text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+                && self.config.is_none()
+        };
+        let Some(address) = self.target.take_if(is_address) else { return Ok(()) };
+        if self.bootstrap.is_none() && self.command_config.is_none() {
+            let message = format!("--target {address} is an address, but the source has none");
+            return Err(Failure::usage(
+                message,
+                "add --bootstrap HOST:PORT, or give --target a cluster's name",
+            ));
+        }
+        if self.target_bootstrap.as_ref().is_some_and(|other| *other != address) {
+            return Err(Failure::usage(
+                "--target and --target-bootstrap are different addresses",
+                "omit --target",
+            ));
+        }
+        self.target_bootstrap = Some(address);
+        Ok(())
+    }
+
+    fn source_name(&self) -> &str {
+        self.cluster.as_deref().unwrap_or(UNNAMED_SOURCE)
+    }
+
+    fn target_name(&self) -> &str {
+        self.target.as_deref().unwrap_or(UNNAMED_TARGET)
+    }
+}
+
 /// The result of the command.
 #[derive(Serialize)]
 pub struct Discovered {
@@ -135,25 +170,39 @@ pub struct PlanWritten {
 }
 
 /// Scans, and shows the proposal. A gap in the inventory does not change the exit code.
-pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
+pub async fn run(mut arguments: Arguments, output: Output) -> ExitResult {
+    arguments.take_target_address()?;
     let earlier = arguments.since.as_deref().map(|path| read_scan("--since", path)).transpose()?;
     let properties = arguments.command_config.as_deref();
     let login = direct_login(Side::Source, properties, arguments.bootstrap.as_deref())?;
     let target_properties = arguments.target_command_config.as_deref();
     let target_login = direct_login(Side::Target, target_properties, arguments.target_bootstrap.as_deref())?;
+    // A target that has only a name is configured elsewhere.
+    let has_setup = target_login.is_some() || arguments.target.is_none();
+    let configured = login.as_ref().zip(arguments.plans.as_deref()).filter(|_| has_setup);
+    let mut kept = None;
+    if let Some((login, folder)) = configured {
+        kept = KeptSetup::read(folder)?;
+        if let Some(kept) = &kept {
+            kept.check(Side::Source, arguments.source_name(), login).await?;
+            if let Some(login) = &target_login {
+                kept.check(Side::Target, arguments.target_name(), login).await?;
+            }
+        }
+    }
     let Observed { inventory, mut target, own_principal } =
         observe(&arguments, login.as_ref(), target_login.as_ref()).await?;
     let mut grouping = grouping(&arguments, &inventory)?;
     // Towpath's own ACLs span all families.
     grouping.shared_principals.extend(own_principal);
     let admin = arguments.source_admin.as_deref();
-    let mut configured = None;
     let mut defaults = SourceDefaults::default();
-    if let Some((login, folder)) = login.as_ref().zip(arguments.plans.as_deref()) {
-        if target_login.is_some() {
-            configured = Some((login, folder));
-        } else if arguments.target.is_none() {
-            configured = Some((login, folder));
+    if let Some((login, _)) = configured
+        && target_login.is_none()
+    {
+        if let Some(kept) = kept.filter(|kept| !kept.has_broker) {
+            target = kept.target(&inventory).await;
+        } else {
             defaults = SourceDefaults::read(scanning_client(&arguments, login)?, &inventory).await;
             target = Setup {
                 inventory: &inventory,
@@ -204,7 +253,7 @@ async fn observe(
     login: Option<&ClientConfig>,
     target_login: Option<&ClientConfig>,
 ) -> Result<Observed, Failure> {
-    let (env, name) = (Env::real(), arguments.cluster.as_deref().unwrap_or(UNNAMED_SOURCE));
+    let (env, name) = (Env::real(), arguments.source_name());
     let default_target = (login.is_some() && arguments.plans.is_some()).then_some(UNNAMED_TARGET);
     if arguments.target.as_deref().or(default_target) == Some(name) {
         return Err(Failure::usage(
@@ -239,7 +288,7 @@ async fn observe(
             target_client = Some(connected.map_err(LinkerError::cluster(Side::Target, "connect"))?);
         }
         let (inventory, own_principal) = scan_source(name, login, &env, arguments).await?;
-        let mut target = unqueried(arguments.target.as_deref().unwrap_or(UNNAMED_TARGET));
+        let mut target = unqueried(arguments.target_name());
         if let Some(client) = target_client {
             if client.cluster_id() == inventory.cluster_id {
                 let message =

@@ -38,7 +38,7 @@ pub fn result(discovered: &Discovered, all: bool, colours: bool) -> String {
         if !all {
             parts.push(identical_offsets(&proposal.families));
         }
-        if target.expected_wal().is_some_and(|wal| wal.has_default_batching())
+        if target.wal.is_some_and(|wal| wal.has_default_batching())
             && let Ok(prices) = Prices::from_yaml("prices", DEFAULT_PRICES)
         {
             parts.push(default_wal_price(&prices));

@@ -4,6 +4,8 @@
 //! Both refer to the user's properties files, so credentials are never copied. On the bundled broker, the
 //! service gets a new login.
 
+mod kept;
+
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
@@ -23,6 +25,8 @@ use towpath_plans::gates::quoted;
 use towpath_plans::topics::defaults::RetentionConfigs;
 use towpath_wire::client::admin::{ConfigResource, ConfigSource, describe_configs, describe_topic_configs};
 use towpath_wire::client::{Client, ClientConfig, Protocol};
+
+pub use self::kept::KeptSetup;
 
 const FOLDER: &str = "setup";
 const SERVICE_FILE: &str = "service.yaml";
@@ -189,16 +193,16 @@ impl Setup<'_> {
     pub fn write(&self, plans: &Path) -> Result<SetupWritten> {
         let folder = plans.join(FOLDER);
         let service = folder.join(SERVICE_FILE);
-        let broker = self.existing.is_none().then(|| folder.join(BROKER_FILE));
         let written = !folder.exists();
         let mut notes = if written {
             self.create(plans, &folder).with_context(|| format!("cannot write {}", folder.display()))?
         } else {
-            Vec::from_iter(mismatch(&service, &self.inventory.cluster, self.login, Side::Source))
+            Vec::from_iter(other_login(&service, &self.inventory.cluster, self.login, Side::Source))
         };
         if !written && let Some(target) = self.existing {
-            notes.extend(mismatch(&service, &target.facts.name, target.login, Side::Target));
+            notes.extend(other_login(&service, &target.facts.name, target.login, Side::Target));
         }
+        let broker = Some(folder.join(BROKER_FILE)).filter(|file| file.exists());
         let all = format!("{}/*.yaml", path_argument(plans).trim_end_matches('/'));
         let mut next = vec![format!("{} &", serve_command(&service))];
         let mut admins = String::new();
@@ -493,15 +497,12 @@ fn storage(daemon: &str) -> Result<String> {
     ))
 }
 
-/// A note if a service configuration that is kept connects to a cluster in another way.
-fn mismatch(service: &Path, cluster: &str, login: &ClientConfig, side: Side) -> Option<String> {
+/// A note if a service configuration that is kept logs in to a cluster in another way.
+fn other_login(service: &Path, cluster: &str, login: &ClientConfig, side: Side) -> Option<String> {
     let configured = ServiceConfig::read(service).and_then(|config| config.client(cluster));
-    let is_same = configured.is_ok_and(|it| it.bootstrap == login.bootstrap && it.security == login.security);
+    let is_same = configured.is_ok_and(|it| it.security == login.security);
     (!is_same).then(|| {
-        format!(
-            "{} does not have this address and login for the {side}. Edit it, or use another folder.",
-            service.display()
-        )
+        format!("{} has another login for the {side}, which the service will use.", service.display())
     })
 }
 
