@@ -77,28 +77,22 @@ pub fn save(view: &ReceivedOperation, folder: &Path) -> Saved {
 /// Saves each group's sheet soon after its cutover, because `migration` may continue for days.
 pub async fn save_during<T>(api: &Api, family: &str, migration: impl Future<Output = T>) -> T {
     let (env, mut saved) = (Env::real(), MigrationSheets::default());
+    let mut save = async || {
+        let Saved { location, unsaved } = saved.save(api, family).await;
+        unsaved.lines().chain(location.lines()).for_each(|line| note(&printable(line)));
+    };
     let polling = async {
         loop {
             env.sleep(POLL_INTERVAL).await;
-            save_changed(api, family, &mut saved).await;
+            save().await;
         }
     };
     let result = tokio::select! {
         result = migration => result,
         never = polling => never,
     };
-    save_changed(api, family, &mut saved).await;
+    save().await;
     result
-}
-
-pub async fn save_changed(api: &Api, family: &str, saved: &mut MigrationSheets) {
-    // The command reports an unreachable service itself.
-    if let Ok(recovery) = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await {
-        saved.latest = recovery.recovery_sheets;
-    }
-    for line in saved.write_changed(&Path::new(FOLDER).join(file_name(family))) {
-        note(&printable(&line));
-    }
 }
 
 /// The sheets of one family, by group.
@@ -111,9 +105,17 @@ pub struct MigrationSheets {
 }
 
 impl MigrationSheets {
-    /// Returns the lines to print. The next call retries a failed write.
-    fn write_changed(&mut self, folder: &Path) -> Vec<String> {
-        let mut lines = Vec::new();
+    pub async fn save(&mut self, api: &Api, family: &str) -> Saved {
+        // The command reports an unreachable service itself.
+        if let Ok(recovery) = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await {
+            self.latest = recovery.recovery_sheets;
+        }
+        self.write_changed(&Path::new(FOLDER).join(file_name(family)))
+    }
+
+    /// Reports each sheet once. The next call retries a failed write.
+    fn write_changed(&mut self, folder: &Path) -> Saved {
+        let mut saved = Saved::default();
         for (group, sheet) in &self.latest {
             if self.written.get(group) == Some(sheet) {
                 continue;
@@ -122,22 +124,22 @@ impl MigrationSheets {
                 Ok(path) => {
                     self.failing.remove(group);
                     if self.written.insert(group.clone(), sheet.clone()).is_none() {
-                        lines.push(format!("Recovery sheet: {}", path.display()));
+                        saved.location += &format!("Recovery sheet: {}\n", path.display());
                     }
                 }
                 Err(error) => {
                     self.written.remove(group);
                     if self.failing.insert(group.clone()) {
-                        lines.extend(sheet.lines().map(str::to_owned));
-                        lines.push(format!(
-                            "! cannot write the recovery sheet of {group} to {}: {error}; copy the sheet printed above",
+                        saved.unsaved += &format!(
+                            "{}\n! cannot write the recovery sheet of {group} to {}: {error}; copy the sheet printed above\n",
+                            sheet.trim_end(),
                             folder.display()
-                        ));
+                        );
                     }
                 }
             }
         }
-        lines
+        saved
     }
 }
 
@@ -240,14 +242,14 @@ mod tests {
         std::fs::write(&folder, "not a folder").unwrap();
         let mut sheets = MigrationSheets::default();
         sheets.latest.insert("ranker".into(), "steps".into());
-        let lines = sheets.write_changed(&folder);
-        assert!(lines[0] == "steps" && lines[1].starts_with("! cannot write"), "{lines:?}");
-        assert!(sheets.write_changed(&folder).is_empty());
+        let Saved { unsaved, .. } = sheets.write_changed(&folder);
+        assert!(unsaved.starts_with("steps\n! cannot write"), "{unsaved}");
+        assert_eq!(sheets.write_changed(&folder), Saved::default());
 
         std::fs::remove_file(&folder).unwrap();
-        assert!(sheets.write_changed(&folder)[0].starts_with("Recovery sheet: "));
+        assert!(sheets.write_changed(&folder).location.starts_with("Recovery sheet: "));
         sheets.latest.insert("ranker".into(), "later steps".into());
-        assert!(sheets.write_changed(&folder).is_empty());
+        assert_eq!(sheets.write_changed(&folder), Saved::default());
         assert_eq!(std::fs::read_to_string(folder.join("ranker.migrate.txt")).unwrap(), "later steps");
     }
 }

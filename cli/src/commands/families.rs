@@ -145,7 +145,11 @@ impl Parts {
 
     /// For `link` or `migrate` of this many families.
     pub fn of_plans(verb: OperationKind, count: usize) -> Parts {
-        Parts { is_brief: count > PlanSet::FEW, ..Parts::new(verb) }
+        Parts::new(verb).brief_if(count > PlanSet::FEW)
+    }
+
+    pub fn brief_if(self, is_brief: bool) -> Parts {
+        Parts { is_brief, ..self }
     }
 
     pub fn count(&self) -> usize {

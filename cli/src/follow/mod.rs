@@ -1,7 +1,8 @@
 //! Follows an operation that runs in the service: steps as they happen, a progress bar, the result. The
 //! operation does not need this process: when interrupted, the process prints how to attach again.
 
-mod polling;
+mod migrations;
+mod waits;
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -13,9 +14,10 @@ use serde_json::Value;
 use towpath_api::{OperationState, Outcome, Progress, StepSeen, exit};
 use towpath_env::{Env, Problem};
 use towpath_plans::discovery::printable;
+use towpath_plans::migration::Until;
 use towpath_plans::model::PlanSet;
 
-pub use self::polling::poll_migrations;
+pub use self::migrations::migrations;
 use crate::failure::{ExitResult, Failure};
 use crate::output::{Output, note};
 use crate::received::{ReceivedOperation, outcome_of};
@@ -64,6 +66,12 @@ impl Left {
     /// What the verb exits with.
     pub fn exit_code(&self) -> u8 {
         if self.detached { exit::RUNNING } else { self.view.exit_code.unwrap_or(exit::UNKNOWN) }
+    }
+
+    /// Whether this is a migration that has cut over its last stage.
+    pub fn has_moved_everything(&self) -> bool {
+        let is_whole = matches!(outcome_of(&self.view), Ok(Some(Outcome::Migration(it))) if it.until == Until::Producers);
+        is_whole && self.exit_code() == exit::DONE
     }
 
     /// The warnings of a link or a migration.
@@ -134,20 +142,8 @@ pub async fn detach(api: &Api, begun: ReceivedOperation) -> Left {
 /// # Errors
 /// As [`to_the_end`].
 pub async fn follow(api: &Api, begun: ReceivedOperation) -> Result<Left, Failure> {
-    follow_as(api, begun, None).await
-}
-
-/// As [`follow`], for one of several operations that are followed concurrently: its lines begin with `label`.
-///
-/// # Errors
-/// As [`to_the_end`].
-pub async fn follow_as(api: &Api, begun: ReceivedOperation, label: Option<String>) -> Result<Left, Failure> {
     note(&format!("operation {} (Ctrl-C detaches; the operation continues in the service)", begun.id));
-    let progress = OperationProgress {
-        prefix: label.map(|label| format!("[{label}] ")).unwrap_or_default(),
-        ..OperationProgress::new()
-    };
-    follow_with(api, begun, progress).await
+    follow_with(api, begun, OperationProgress::new()).await
 }
 
 /// As [`follow`], without showing the steps.
@@ -280,9 +276,6 @@ impl Drop for FamilyCount {
 
 /// Shows an operation's new steps and its progress on stderr.
 struct OperationProgress {
-    /// Empty unless other operations share the terminal.
-    prefix: String,
-    /// Counts the steps without showing them.
     is_quiet: bool,
     steps_shown: u64,
     views_shown: u64,
@@ -298,7 +291,6 @@ struct OperationProgress {
 impl OperationProgress {
     fn new() -> OperationProgress {
         OperationProgress {
-            prefix: String::new(),
             is_quiet: false,
             steps_shown: 0,
             views_shown: 0,
@@ -316,13 +308,12 @@ impl OperationProgress {
 
     fn show(&mut self, view: &ReceivedOperation) {
         self.views_shown += 1;
+        if self.is_quiet {
+            return;
+        }
         let first_step_ms = view.steps.first().map(|step| step.at_ms);
         if std::mem::replace(&mut self.first_step_ms, first_step_ms) != first_step_ms {
             self.steps_shown = 0;
-        }
-        if self.is_quiet {
-            self.steps_shown = view.numbered_steps().last().map_or(0, |(number, _)| number + 1);
-            return;
         }
         for (number, step) in view.numbered_steps() {
             if number < self.steps_shown {
@@ -332,13 +323,10 @@ impl OperationProgress {
                 note(&format!("... {} steps are no longer available", number - self.steps_shown));
             }
             self.steps_shown = number + 1;
-            let line = format!("{}{}", self.prefix, step_line(step));
-            self.bars.suspend(|| note(&line));
+            self.bars.suspend(|| note(&step_line(step)));
         }
         match &view.progress {
-            Some(progress) if self.prefix.is_empty() && std::io::stderr().is_terminal() => {
-                self.draw(progress)
-            }
+            Some(progress) if std::io::stderr().is_terminal() => self.draw(progress),
             Some(progress) => self.print_line(progress),
             None => self.clear(),
         }
@@ -363,7 +351,7 @@ impl OperationProgress {
         if self.line_shown_at.is_none_or(|shown_at| now.saturating_sub(shown_at) >= PROGRESS_LINE_EVERY) {
             self.line_shown_at = Some(now);
             let (done, total) = (show::count(progress.done), show::count(progress.total));
-            note(&format!("{}{}: {done} of {total}", self.prefix, progress.what));
+            note(&format!("{}: {done} of {total}", progress.what));
         }
     }
 

@@ -38,6 +38,12 @@ pub struct MigrationOutcome {
     pub is_linked: bool,
     /// Problems that do not prevent the migration from starting.
     pub warnings: Vec<String>,
+    /// Dry run: the bootstrap servers of the source. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub source_bootstrap: Vec<String>,
+    /// Dry run: the bootstrap servers of the target. Otherwise absent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub target_bootstrap: Vec<String>,
 }
 
 /// What happens next in a family, and who it is waiting for.

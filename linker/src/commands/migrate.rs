@@ -114,8 +114,14 @@ pub(super) async fn dry_run(
                 .into(),
         );
     }
-    let outcome =
-        MigrationOutcome { stages: steps, until: options.until, is_linked: own.is_none(), warnings };
+    let outcome = MigrationOutcome {
+        stages: steps,
+        until: options.until,
+        is_linked: own.is_none(),
+        warnings,
+        source_bootstrap: service.config().client(&plan.source)?.bootstrap,
+        target_bootstrap: service.config().client(&plan.target)?.bootstrap,
+    };
     let operation = service.operations.begin(OperationKind::Migrate, family, request);
     operation.end(CommandResult::done(Outcome::Migration(outcome)));
     Ok(operation)

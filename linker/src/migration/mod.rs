@@ -312,6 +312,8 @@ impl ArmedMove {
                 until,
                 is_linked: true,
                 warnings: self.before_completion(),
+                source_bootstrap: Vec::new(),
+                target_bootstrap: Vec::new(),
             }),
             None => self.outcome(),
         }))

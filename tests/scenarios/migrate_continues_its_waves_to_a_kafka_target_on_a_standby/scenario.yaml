@@ -27,12 +27,13 @@ steps:
   - page: { of: second, path: /readyz }
   - await_consumer: { name: c2, more: 10 }
   - await_consumer: { name: r2, more: 10 }
-  - towpath: { run: "migrate views --service http://${second.http}", as: migration, says: ["soak before wave 2 of 2 passed", "soak before wave 3 of 3 passed"] }
+  - towpath: { run: "migrate views --service http://${second.http}", as: migration, says: ["views: done"] }
   # These records take longer than the soak.
   - await_consumer: { name: r2, more: 400 }
   - towpath: { run: "status views --service http://${second.http}", says: ["next: cut over the producers", "waiting for family archive"] }
   - consume: { on: target, topics: [views], as: a2, group: archiver }
   - await_command: { name: migration, within_s: 120 }
+  - towpath: { run: "operations --all --json --service http://${second.http}", says: ["soak before wave 2 of 2 passed", "soak before wave 3 of 3 passed"] }
   - towpath: { run: "status views --json --service http://${second.http}", json: { producers: { side: target } } }
   - finish: { load: load }
   - expect_delivered: { consumers: [r1, r2], loads: [load], renumbered: true, repeats: none }

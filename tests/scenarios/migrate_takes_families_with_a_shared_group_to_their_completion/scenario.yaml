@@ -9,10 +9,10 @@ steps:
   - topic: { on: legacy, name: views, partitions: 2 }
   - consume: { on: legacy, topics: [views], as: r1, group: ranker }
   - consume: { on: legacy, topics: [views], as: a1, group: archiver }
-  - towpath: { run: "migrate archive.yaml views.yaml --dry-run", says: ["1. link views.yaml", "3. cut over each group when it is redeployed: ranker", "4. cut over the producers"] }
+  - towpath: { run: "migrate archive.yaml views.yaml --dry-run", says: ["1. link views.yaml", "3. cut over each group when it is redeployed: ranker", "4. cut over the producers", "from ${legacy.bootstrap} to ${target.bootstrap}"] }
   - towpath: { run: "migrate views.yaml wrong.yaml", exit: 1, says: [missing, "nothing was changed"] }
   - towpath: { run: "status --json", json: { families: [] } }
-  - towpath: { run: "migrate archive.yaml views.yaml", as: migration, says: ["migrate of 2 families: done", "[views]", "towpath complete views --dry-run"] }
+  - towpath: { run: "migrate archive.yaml views.yaml", as: migration, says: ["migrate of 2 families: done", "views: cut over ranker; waiting for ranker's owners", "views: done"] }
   - towpath: { run: "status archive", within_s: 30, says: ["next: cut over archiver (by migrate-"] }
   - produce: { on: target, topic: views, as: load, background: true, rate: 50, records: { seed: 1, bytes_max: 200, now: true } }
   - consume: { on: target, topics: [views], as: r2, group: ranker }
@@ -20,7 +20,7 @@ steps:
   - kill: service
   - start: service
   - stop_consumer: { name: r1 }
-  - towpath: { run: "status views", within_s: 120, says: ["next: complete the migration", "waiting for family archive: archiver must move first"] }
+  - towpath: { run: "status views", within_s: 120, says: ["views: writing back", "next: complete the migration", "waiting for family archive: archiver must move first"] }
   - towpath: { run: "complete views --accept no-stop --when-ready=100ms", exit: 3, says: ["archiver of family archive"] }
   - towpath: { run: "complete --all --accept no-stop --when-ready", as: completion, says: ["complete of 2 families: done"] }
   - consume: { on: target, topics: [views], as: a2, group: archiver }

@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::join_all;
 use serde_json::json;
 use towpath_api::{MigrateBody, Names, Outcome, PlanText, exit};
 use towpath_env::Env;
@@ -27,7 +26,6 @@ use crate::follow::{self, FamilyCount, Left};
 use crate::output::{Output, note};
 use crate::received::{ReceivedOperation, outcome_of};
 use crate::service::{Api, Asked, Talk, of_family};
-use crate::sheets;
 
 /// How long a service that has just been started may take to listen.
 const START_MAX: Duration = Duration::from_secs(15);
@@ -87,17 +85,21 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     };
     if body.paused.is_none() {
         let set = plan_set(&api, &plans).await?;
-        let (checks, unlinked) = check(&api, &selected, &set, &texts, batch_size, &body).await;
+        let Checked { checks, unlinked, clusters } =
+            check(&api, &selected, &set, &texts, batch_size, &body).await;
         if !checks.are_done() {
             note("nothing was changed");
-            return checks.show(&output);
+            return checks.brief_if(selected.len() > 1).then(String::new()).show(&output);
         }
+        let clusters = Vec::from_iter(clusters).join("\n");
         if body.request.dry_run {
-            return checks.then(for_real(&arguments)).show(&output);
+            let next = format!("{clusters}\n\n{}", for_real(&arguments));
+            return checks.then(next.trim_start().to_owned()).show(&output);
         }
+        clusters.lines().for_each(note);
         // All plans are linked before any migration starts, so that each family knows the shared groups that
         // read its topics.
-        let mut links = Parts::of_plans(OperationKind::Link, selected.len());
+        let mut links = Parts::new(OperationKind::Link).brief_if(true);
         let mut progress = FamilyCount::new("plans linked", unlinked.len());
         for batch in set.batches(unlinked) {
             link_batch(&api, &set, &texts, &batch, &body.request, &mut links).await;
@@ -114,26 +116,31 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     if arguments.detach || body.paused.is_some() {
         return acknowledge(&begun, body.paused, &output);
     }
-    let mut parts = Parts::of_plans(OperationKind::Migrate, begun.len());
-    if begun.len() > PlanSet::FEW {
-        for (family, left) in follow::poll_migrations(&api, begun).await? {
-            parts.push(family, left);
-        }
-        return parts.show(&output);
+    let are_several = begun.len() > 1;
+    let mut parts = Parts::new(OperationKind::Migrate).brief_if(are_several);
+    let mut has_all_moved = true;
+    for (family, left) in follow::migrations(&api, begun).await? {
+        has_all_moved &= left.as_ref().is_ok_and(Left::has_moved_everything);
+        parts.push(family, left);
     }
-    let (api, are_several) = (&api, begun.len() > 1);
-    let following = begun.into_iter().map(|(family, operation)| async move {
-        let left = match operation {
-            Ok(operation) => {
-                let following = follow::follow_as(api, operation, are_several.then(|| family.clone()));
-                sheets::save_during(api, &family, following).await
-            }
-            Err(failure) => Err(failure),
-        };
-        (family, left)
-    });
-    join_all(following).await.into_iter().for_each(|(family, left)| parts.push(family, left));
+    if are_several && has_all_moved {
+        parts = parts.then(complete_command(&api, &selected).await);
+    }
     parts.show(&output)
+}
+
+/// `--all` would also complete the linked families that this command does not name.
+async fn complete_command(api: &Api, selected: &[Selected]) -> String {
+    let names: Result<Names, Failure> = api.get(&["v1", "families"], &[]).await;
+    let linked = names.map(|names| names.families.iter().filter(|family| family.linked).count());
+    if linked.is_ok_and(|linked| linked == selected.len()) {
+        return "towpath complete --all --dry-run".into();
+    }
+    if selected.len() > PlanSet::FEW {
+        return "towpath status".into();
+    }
+    let names = Vec::from_iter(selected.iter().map(|one| shell_word(&one.family)));
+    format!("towpath complete {} --dry-run", names.join(" "))
 }
 
 /// A family that is still starting is retried after the others, so that it does not delay them.
@@ -256,7 +263,15 @@ async fn families_once_started(api: &Api) -> Result<Names, Failure> {
     }
 }
 
-/// Runs the dry run of each family. Also returns the positions of the plans that are not active.
+/// The dry runs of all families.
+struct Checked {
+    checks: Parts,
+    /// The positions of the plans that are not active.
+    unlinked: Vec<usize>,
+    /// One line for each pair of source and target.
+    clusters: BTreeSet<String>,
+}
+
 async fn check(
     api: &Api,
     selected: &[Selected],
@@ -264,7 +279,7 @@ async fn check(
     texts: &[PlanText],
     batch_size: usize,
     body: &MigrateBody,
-) -> (Parts, Vec<usize>) {
+) -> Checked {
     let uncompleted = BTreeSet::from_iter(selected.iter().filter_map(|one| one.plan));
     let dry_run = |one: &Selected| {
         let needed = one.plan.into_iter().flat_map(|own| set.beside(own).into_iter().chain([own]));
@@ -284,12 +299,19 @@ async fn check(
     drop(progress);
     let mut checks = Parts::of_plans(OperationKind::Migrate, selected.len());
     let mut unlinked = Vec::new();
+    let mut clusters = BTreeSet::new();
     let mut warnings = Warnings::default();
     for (one, checked) in selected.iter().zip(results) {
         match checked.as_ref().map(outcome_of) {
             Ok(Ok(Some(Outcome::Migration(outcome)))) => {
                 if !outcome.is_linked {
                     unlinked.extend(one.plan);
+                }
+                // A service of version 0.6 reports no addresses.
+                if !outcome.source_bootstrap.is_empty() {
+                    let (source, target) =
+                        (outcome.source_bootstrap.join(","), outcome.target_bootstrap.join(","));
+                    clusters.insert(format!("from {source} to {target}"));
                 }
                 if !body.request.dry_run {
                     warnings.add(&one.family, &outcome.warnings);
@@ -304,7 +326,7 @@ async fn check(
     let lines =
         if selected.len() > PlanSet::FEW { warnings.summary("--dry-run --json") } else { warnings.lines() };
     lines.iter().for_each(|line| note(line));
-    (checks, unlinked)
+    Checked { checks, unlinked, clusters }
 }
 
 /// The result of a command that does not follow its operations.
@@ -336,7 +358,7 @@ fn acknowledge(
             }
         }
     }
-    if begun.len() > PlanSet::FEW {
+    if begun.len() > 1 {
         let accepted = begun.len() - errors.len();
         lines = vec![format!("the migration of {accepted} of {} families {state}", begun.len())];
         lines.extend(first_errors(errors));

@@ -109,7 +109,7 @@ impl Run {
         }
     }
 
-    /// `migrate` prints only the steps of its moves, and not their results.
+    /// A migration's operation has only the steps of its moves, and not their results.
     pub fn report_alarms(&mut self) {
         for alarm in std::mem::take(&mut self.unreported) {
             self.step(alarm);
