@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::applications::implied_outputs;
 use super::family::{EdgeRelation, EstateNode, FindingKind, NodeKind, ProposedFamily};
-use super::findings::consumes_internal_topic;
+use super::findings::{consumes_internal_topic, may_commit_unobserved};
 use super::inventory::{ConnectorFacts, GroupFacts, Inventory, TargetFacts, TopicFacts, TopicRole};
 use super::naming::{format_size, listed, printable, scalar};
 use super::redeploy::held_because;
@@ -173,6 +173,13 @@ fn is_measurable(family: &ProposedFamily, group: &GroupFacts) -> bool {
     group.topics.iter().flatten().any(|topic| family.topics.contains(topic))
 }
 
+/// A group that never has members may belong to a running consumer that uses `assign()`.
+fn is_idle_job(inventory: &Inventory, group: &GroupFacts) -> bool {
+    let may_assign = group.commits_without_members
+        || (group.protocol_type.is_empty() && may_commit_unobserved(group, inventory.observed_ms));
+    group.members.as_ref().is_some_and(Vec::is_empty) && group.streams.is_none() && !may_assign
+}
+
 fn pause_max(file: &mut File, group: &GroupFacts) {
     if group.must_stop {
         file.line("    pause_max: 2m # includes the time in which its owner stops the members");
@@ -236,7 +243,9 @@ fn group(
         if selects_topics { ("streams", &[][..]) } else { ("name", group.internal_topics()) };
     file.line(&format!("  - {key}: {}", scalar(&group.name)));
     pause_max(file, group);
-    if is_measurable(family, group) {
+    if is_measurable(family, group) && is_idle_job(inventory, group) {
+        file.line("    freshness_budget: 0 # it has no members, like a batch job; if it must always run, write undecided");
+    } else if is_measurable(family, group) {
         file.line("    freshness_budget: undecided # its owner sets the longest delay, such as 10s; 0 exempts a batch job");
     } else if !family.topics.is_empty() {
         file.line("    freshness_budget: 0 # the scan found no topic of this family that the group consumes");

@@ -218,6 +218,19 @@ fn an_application_is_one_family_and_only_a_state_topic_is_proven_by_its_name() {
 }
 
 #[test]
+fn a_group_without_members_is_planned_as_a_batch_job_unless_it_commits() {
+    for commits_without_members in [false, true] {
+        let mut inventory = estate("a", &[("nightly", "a")]);
+        let members = Some(Vec::new());
+        let protocol_type = "consumer".to_owned();
+        inventory.groups[0] =
+            GroupFacts { members, protocol_type, commits_without_members, ..inventory.groups[0].clone() };
+        let group = plans(&inventory, &proposed(&inventory))[0].plan.groups[0].clone();
+        assert_eq!(group.freshness_budget_ms > 0, commits_without_members);
+    }
+}
+
+#[test]
 fn groups_that_a_held_deployment_does_not_suit_get_a_finding() {
     let mut inventory =
         estate("a b", &[("anonymous.0c7d4a52-abcd-4f6e-9d0e-6f1b2c3d4e5f", "a"), ("gb", "b")]);

@@ -20,7 +20,7 @@ use super::id_expiry::IdExpiry;
 use super::no_members::{MemberCounts, NoMembers};
 use super::poll::{GroupPoll, Polled};
 use crate::moves::group::LinkedGroup;
-use crate::moves::group::progress::consuming_side;
+use crate::moves::group::progress::{Presence, consuming_side};
 use crate::moves::source_side::RollbackWindow;
 
 /// The rollback window changes slowly, and computing it may need a fetch from each partition.
@@ -172,7 +172,14 @@ impl<'a> StatusPoller<'a> {
                 Side::Source => (to_positions(&at_source), seen.live.len()),
                 Side::Target => (positions_of(&state), state.members.len()),
             };
-            self.group.progress.observe(poll.requested, side, &positions, members > 0);
+            let members = if members > 0 {
+                Presence::Active
+            } else if held(&state) > 0 || !seen.live.is_empty() {
+                Presence::Held
+            } else {
+                Presence::Absent
+            };
+            self.group.progress.observe(poll.requested, side, &positions, members);
         }
         let on_target = record.route() == Route::Target;
         let on_target = |partition| on_target && record.is_of_target(partition);
@@ -370,6 +377,10 @@ impl<'a> StatusPoller<'a> {
             self.no_members = NoMembers::after_move_with_members(record);
         }
         self.no_members.observe(record, members, link.env.now_ms()).filter(|for_ms| *for_ms >= limit_ms)?;
+        let may_be_job = !link.ledger.has_stopped_members(self.group.name());
+        if may_be_job && self.group.group.freshness_budget_ms == 0 {
+            return None;
+        }
         let (cluster, verb) = match record.state {
             GroupState::OnTarget => (&link.target, "cutover"),
             _ => (&link.source, "rollback"),
@@ -379,10 +390,16 @@ impl<'a> StatusPoller<'a> {
             cluster.name,
             format_duration(limit_ms)
         );
-        let fix = format!(
+        let mut fix = format!(
             "check the logs of its consumers, and start them with bootstrap.servers={}",
             cluster.config.bootstrap.join(",")
         );
+        if may_be_job {
+            let name = self.group.name();
+            fix += &format!(
+                "; if it runs only at times, set groups[{name}].freshness_budget to 0, and link the plan again"
+            );
+        }
         Some(Alarm::new(AlarmKind::GroupWithoutMembers, cause, fix))
     }
 

@@ -27,6 +27,16 @@ struct Offsets {
     last_idle: Option<IdleEnd>,
 }
 
+/// Where a poll has found the group's members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// Some are on the side where the group consumes.
+    Active,
+    /// All wait on the other side, so the group is paused although a restarted service has never seen it consume.
+    Held,
+    Absent,
+}
+
 /// A pause whose end has not been observed.
 pub struct OpenPause {
     pub attempt: u64,
@@ -53,7 +63,7 @@ impl Progress {
         &mut self,
         at: Duration,
         offsets: BTreeMap<TopicPartition, Offsets>,
-        has_members: bool,
+        members: Presence,
     ) -> Option<PauseEnd> {
         let (mut has_advanced, mut has_lag) = (false, false);
         // An idle family's groups are polled rarely, so their lag can begin long after the previous poll. The
@@ -77,7 +87,9 @@ impl Progress {
         let sign = match (has_advanced, has_lag) {
             (true, _) => Some(PauseStart::LastCommit),
             (false, false) => Some(PauseStart::NoLag),
-            (false, true) => (has_members && self.last.is_none()).then_some(PauseStart::FirstPoll),
+            (false, true) => {
+                (members != Presence::Absent && self.last.is_none()).then_some(PauseStart::FirstPoll)
+            }
         };
         // OffsetFetch returns no timestamp, so a commit is known only to be later than the previous poll.
         let previous = self.polled_at.replace(at).unwrap_or(self.since);
@@ -89,7 +101,7 @@ impl Progress {
         if has_advanced {
             Some(PauseEnd::FirstCommit)
         } else {
-            (has_members && !has_lag).then_some(PauseEnd::Members)
+            (members == Presence::Active && !has_lag).then_some(PauseEnd::Members)
         }
     }
 }
@@ -116,13 +128,13 @@ impl ProgressTracker {
     }
 
     /// Adds a status poll that was `requested` at this time, with the committed offsets on `side`.
-    pub fn observe(&self, requested: Duration, side: Side, positions: &[Position], has_members: bool) {
+    pub fn observe(&self, requested: Duration, side: Side, positions: &[Position], members: Presence) {
         let (now, offsets) = (self.env.elapsed(), self.with_ends(side, positions));
         let mut progress = self.progress.lock();
         if requested < progress.since {
             return;
         }
-        let Some(until) = progress.observe(now, offsets, has_members) else { return };
+        let Some(until) = progress.observe(now, offsets, members) else { return };
         let Some(OpenPause { attempt, verb, start, basis }) = progress.open.take() else { return };
         let measured = Body::PauseMeasured {
             group: self.group.clone(),
@@ -141,7 +153,7 @@ impl ProgressTracker {
     pub fn last_delivery(&self, side: Side, finals: &[Position]) -> Option<LastDelivery> {
         let (now, offsets) = (self.env.elapsed(), self.with_ends(side, finals));
         let mut progress = self.progress.lock();
-        progress.observe(now, offsets, false);
+        progress.observe(now, offsets, Presence::Absent);
         progress.last
     }
 
@@ -190,21 +202,29 @@ mod tests {
     use super::*;
 
     /// Polls are a second apart, each with the committed offset and the end offset.
-    fn last_after(polls: &[(i64, i64)], has_members: bool) -> Option<(u64, PauseStart)> {
+    fn last_after(polls: &[(i64, i64)], members: Presence) -> Option<(u64, PauseStart)> {
         let mut progress = Progress::default();
         for (second, &(committed, end)) in polls.iter().enumerate() {
             let offsets =
                 [(TopicPartition::new("views", 0), Offsets { committed, end, last_idle: None })].into();
-            progress.observe(Duration::from_secs(second as u64), offsets, has_members);
+            progress.observe(Duration::from_secs(second as u64), offsets, members);
         }
         progress.last.map(|last| (last.at.as_secs(), last.sign))
     }
 
     #[test]
     fn members_that_do_not_commit_their_lag_are_no_sign_of_a_delivery() {
-        assert_eq!(last_after(&[(0, 9), (5, 9), (5, 20), (5, 30)], true), Some((1, PauseStart::LastCommit)));
-        assert_eq!(last_after(&[(5, 9), (5, 20)], true), Some((0, PauseStart::FirstPoll)));
-        assert_eq!(last_after(&[(5, 9), (5, 20)], false), None);
+        assert_eq!(
+            last_after(&[(0, 9), (5, 9), (5, 20), (5, 30)], Presence::Active),
+            Some((1, PauseStart::LastCommit))
+        );
+        assert_eq!(last_after(&[(5, 9), (5, 20)], Presence::Active), Some((0, PauseStart::FirstPoll)));
+        assert_eq!(last_after(&[(5, 9), (5, 20)], Presence::Absent), None);
+    }
+
+    #[test]
+    fn a_group_whose_members_all_wait_is_paused_since_the_first_poll_at_the_latest() {
+        assert_eq!(last_after(&[(5, 9), (5, 20)], Presence::Held), Some((0, PauseStart::FirstPoll)));
     }
 
     #[test]
@@ -213,7 +233,7 @@ mod tests {
         for (second, committed) in [(10, 0), (15, 5), (20, 5)] {
             let offsets =
                 [(TopicPartition::new("views", 0), Offsets { committed, end: 20, last_idle: None })];
-            progress.observe(Duration::from_secs(second), offsets.into(), true);
+            progress.observe(Duration::from_secs(second), offsets.into(), Presence::Active);
         }
         assert_eq!(progress.last.map(|last| (last.at.as_secs(), last.error.as_secs())), Some((15, 5)));
     }
@@ -227,7 +247,7 @@ mod tests {
             let idle = IdleEnd { end: idle_end, at: seconds(21) };
             for (second, end, last_idle) in [(1, 9, None), (22, 20, Some(idle)), (30, 25, Some(idle))] {
                 let offsets = [(TopicPartition::new("views", 0), Offsets { committed: 9, end, last_idle })];
-                progress.observe(seconds(second), offsets.into(), false);
+                progress.observe(seconds(second), offsets.into(), Presence::Absent);
             }
             assert_eq!(progress.last.map(|last| last.at), Some(seconds(start_s)));
         }
@@ -235,7 +255,13 @@ mod tests {
 
     #[test]
     fn an_idle_group_is_not_paused_until_a_record_arrives() {
-        assert_eq!(last_after(&[(0, 9), (9, 9), (9, 9), (9, 10)], true), Some((2, PauseStart::NoLag)));
-        assert_eq!(last_after(&[(0, 9), (8, 9), (8, 9), (8, 9)], true), Some((3, PauseStart::NoLag)));
+        assert_eq!(
+            last_after(&[(0, 9), (9, 9), (9, 9), (9, 10)], Presence::Active),
+            Some((2, PauseStart::NoLag))
+        );
+        assert_eq!(
+            last_after(&[(0, 9), (8, 9), (8, 9), (8, 9)], Presence::Active),
+            Some((3, PauseStart::NoLag))
+        );
     }
 }
