@@ -9,6 +9,7 @@ Usage: towpath <COMMAND> [--help] [--json]  |  towpath --version
 
 A migration, in this order:
   discover   Scan a cluster, and propose a plan for each family of topics
+  serve      Run the linking service, which does the work of the next steps
   migrate    Mirror and compare, then move each application when it is ready
   complete   End the migration of a family (cannot be undone)
   evidence   Report, export and verify the signed record of a migration
@@ -16,22 +17,22 @@ A migration, in this order:
 At any time:
   status     Show what happens next in each family, and who it is waiting for
   rollback   Move consumer groups or producers back to the source
-  table      Write topics as Iceberg tables, with masking and erasure
-  demo       Run a whole migration on this machine, in about a minute
+  demo       Run a whole migration on this machine, in about two minutes
 
 Other commands:
-  Setup:         serve, worker, broker, doctor, plan, handbook, completion
+  Setup:         worker, broker, doctor, plan, handbook, completion
   Single steps:  link, diff, cutover, connectors, pause, resume, cancel
   Operations:    operations, watch, abort
   Readiness:     scorecard, freshness, drill, erasure, cost, attest
-  Repair:        strays, fence, offsets, recovery";
+  Repair:        strays, fence, offsets, recovery
+  Iceberg:       table";
 
 pub const MIGRATE: &str = "\
 The command checks all plans, links them, and compares both sides. The linking service then moves
 each group when its owners have redeployed it, and finally the connectors and producers. It stops
 before `complete`, and overrides no gate. Most alarms stop a family's moves, and so does a rollback.
-The migration continues after Ctrl-C and after a restart of the service. Repeat the command to
-follow it again, or to change an option.
+The command shows who each family is waiting for. The migration continues after Ctrl-C and after a
+restart of the service. Repeat the command to follow it again, or to change an option.
 
   towpath migrate plans/*.yaml --dry-run        check the plans, and print the order of the steps
   towpath migrate plans/*.yaml --until linked   only mirror and compare
@@ -109,8 +110,9 @@ pub const DISCOVER: &str = "\
 The scan only reads: it creates no topic, joins no group and commits no offset. What the principal
 may not see is listed with the command that grants the permission.
 
-  towpath discover --bootstrap kafka-1:9093 --command-config client.properties --plans plans
   towpath discover --bootstrap old:9092 --target-bootstrap new:9092 --plans plans
+  towpath discover --bootstrap old:9092 --plans plans   the target is a new bundled broker
+  towpath discover --bootstrap kafka-1:9093 --command-config client.properties --plans plans
   towpath discover legacy --config service.yaml --plans plans
   towpath discover legacy --config service.yaml --since monday.json
   towpath discover legacy                    show the latest scan of the running service";

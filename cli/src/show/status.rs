@@ -26,6 +26,8 @@ const ROWS_MAX: usize = 40;
 /// Each ACL takes two long lines.
 const EXTRA_ACLS_MAX: usize = 5;
 
+const WRITING_BACK: &str = "writing back";
+
 /// What a person asked to see.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct View {
@@ -170,6 +172,18 @@ fn is_failed_over(status: &FamilyStatus) -> bool {
     !is_over(status) && status.failover.as_ref().is_some_and(|failover| failover.returned_ms.is_none())
 }
 
+/// The journal's state `mirroring` covers both directions.
+fn link_state(status: &FamilyStatus) -> &str {
+    let has_cut_over = status.producers.as_ref().is_some_and(|producers| producers.side == Side::Target);
+    if is_failed_over(status) {
+        "failed over"
+    } else if status.link.state == "mirroring" && has_cut_over {
+        WRITING_BACK
+    } else {
+        &status.link.state
+    }
+}
+
 fn verdict(status: &FamilyStatus) -> String {
     let link = &status.link;
     let since = link.since_ms.map(|at_ms| format!(" since {}", date(at_ms))).unwrap_or_default();
@@ -184,10 +198,10 @@ fn verdict(status: &FamilyStatus) -> String {
             silent.push(outage.cluster.as_str());
         }
     }
-    let state = if is_failed_over(status) { "failed over" } else { link.state.as_str() };
-    let (state, unreachable) = match (state, silent.join(" and ")) {
+    let (state, unreachable) = match (link_state(status), silent.join(" and ")) {
         (state, silent) if silent.is_empty() => (state, String::new()),
         ("mirroring", silent) => ("not mirroring", format!(": {silent} cannot be reached")),
+        (WRITING_BACK, silent) => ("not writing back", format!(": {silent} cannot be reached")),
         (state, silent) => (state, format!("; {silent} cannot be reached")),
     };
     format!(
@@ -671,9 +685,9 @@ fn link(family: &FamilyStatus) -> comfy_table::Cell {
         (Some(side), 1) => return cell(format!("{side} down"), Tone::Bad),
         _ => return cell("both down", Tone::Bad),
     }
-    let state = family.link.state.as_str();
+    let state = link_state(family);
     match state {
-        "mirroring" => cell(state, Tone::Good),
+        "mirroring" | WRITING_BACK => cell(state, Tone::Good),
         "halted" => cell(state, Tone::Bad),
         "paused" | "created" => cell(state, Tone::Odd),
         _ => comfy_table::Cell::new(state),

@@ -47,20 +47,16 @@ impl ReadinessSteps {
 }
 
 impl Running {
-    fn has_scorecard(&self) -> bool {
-        self.link.plan.measures_freshness() || !self.link.plan.readiness.require.is_empty()
-    }
-
     fn planned_scorecard(&self) -> Option<Scorecard> {
         let (link, plan) = (&self.link, &self.link.plan);
-        if !self.has_scorecard() {
+        if !plan.has_scorecard() {
             return None;
         }
         Some(link.ledger.with_measurements(|recorded| recorded.scorecard(plan, link.env.now_ms())))
     }
 
     pub(super) fn scorecard_alarms(&self) -> Vec<Alarm> {
-        if !self.has_scorecard() {
+        if !self.link.plan.has_scorecard() {
             return Vec::new();
         }
         let on_target: BTreeSet<String> = self.link.journal.with(|recorded| {

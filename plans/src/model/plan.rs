@@ -335,8 +335,8 @@ pub struct GroupPlan {
     #[doc(alias = "overlap_wait")]
     pub overlap_wait_ms: u64,
     /// The limit for the 99th percentile of the time from an event to the group's last stage: its ranker, or
-    /// else its feature store, or else its commit. 0 exempts the group, for example a batch job. With
-    /// `undecided`, the group is measured, but it neither passes nor fails.
+    /// else its feature store, or else its commit. 0 exempts the group, for example a batch job, which then also
+    /// raises no alarm between its runs. With `undecided`, the group is measured, but it neither passes nor fails.
     #[doc(alias = "freshness_budget")]
     #[serde(default = "default_budget", skip_serializing_if = "is_default_budget")]
     pub freshness_budget_ms: u64,
@@ -784,6 +784,12 @@ impl Plan {
             freshness: FreshnessOptions::default(),
             readiness: ReadinessOptions::default(),
         }
+    }
+
+    /// Whether the plan's author has chosen the scorecard. A plan of `discover` only measures freshness, without a budget.
+    pub fn has_scorecard(&self) -> bool {
+        let has_budget = self.groups.iter().any(|group| group.freshness_budget().is_some());
+        self.readiness != ReadinessOptions::default() || (has_budget && self.measures_freshness())
     }
 
     /// Whether the service samples the family's freshness.

@@ -195,13 +195,13 @@ impl Link {
             let parted = replicator.mapping().and_then(|mapping| mapping.lock().parted().cloned());
             let Some(Both { source, target }) = parted else { continue };
             let id = &replicator.id;
+            let mut ranges = format!("{} to {}", source.start, source.end - 1);
+            if source != target {
+                ranges += &format!(" on the source and {} to {} on the target", target.start, target.end - 1);
+            }
             let cause = format!(
-                "the offsets of {id} differ from {} to {} on the source, and from {} to {} on the target; groups are \
-                 translated, but {AFFECTED}",
-                source.start,
-                source.end - 1,
-                target.start,
-                target.end - 1
+                "some records of {id} have other offsets on the target than on the source, within offsets {ranges}; \
+                 groups are translated, but {AFFECTED}"
             );
             let fix = format!(
                 "move such an application after it has passed that range, or use `towpath offsets translate {}`",
