@@ -3,14 +3,17 @@
 use askama::Template;
 
 use crate::quantity::At;
-use crate::report::{ReportModel, STYLE, Tone};
+use crate::report::{ReportModel, STYLE, Tile, Tone};
+
+/// The figures with which every report of a family begins.
+pub const FIGURES: [&str; 4] = ["equal", "lost or different", "possibly redelivered", "not compared"];
 
 /// The content of the report.
 pub struct EstateReport {
     pub service: String,
     pub at: At,
-    /// The service's current public key.
-    pub key: String,
+    /// The service's current public key, if it is known.
+    pub key: Option<String>,
     pub families: Vec<FamilyEvidence>,
     /// How much of each source cluster is in no plan, and therefore has no evidence.
     pub coverage: Vec<String>,
@@ -20,11 +23,18 @@ pub struct FamilyEvidence {
     pub name: String,
     /// The state of the link.
     pub state: String,
+    /// The address of the family's own report.
+    pub href: String,
     /// The error says why the evidence could not be read or verified.
     pub report: Result<ReportModel, String>,
 }
 
 impl FamilyEvidence {
+    /// The values of [`FIGURES`]; none if the evidence could not be verified.
+    pub fn figures(&self) -> &[Tile] {
+        self.report.as_ref().ok().and_then(|report| report.tiles.get(..FIGURES.len())).unwrap_or_default()
+    }
+
     fn tone(&self) -> Tone {
         self.report.as_ref().map_or(Tone::Bad, |report| report.verdict.tone)
     }

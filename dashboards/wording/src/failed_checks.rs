@@ -7,7 +7,7 @@ use towpath_dashboards::quantity::At;
 use towpath_dashboards::report::{Finding, FindingKind, Tone};
 use towpath_plans::evidence::{Body, Entry, GateRecord, TableEvent};
 use towpath_plans::gates::Verdict;
-use towpath_plans::readiness::{CheckScore, Measurement, Measurements, Readiness, Scorecard};
+use towpath_plans::readiness::{Check, CheckScore, Domain, Measurement, Measurements, Readiness, Scorecard};
 use towpath_plans::transition::GroupState;
 use towpath_plans::{OperationKind, Plan, Side};
 
@@ -176,6 +176,9 @@ impl FailedChecks {
                     self.add(title, failed, at, check.entry.unwrap_or(0));
                 }
             }
+            for check in inherited_access(scorecard) {
+                self.failures.remove(&on_side(check.title(), check.side));
+            }
         }
         self.failures.into_iter().map(|(title, failures)| failures.row(&title)).collect()
     }
@@ -199,6 +202,19 @@ impl Failures {
         };
         Finding { kind: FindingKind::FailedCheck, tone, at: self.at, sentence, entry: self.entry }
     }
+}
+
+/// The failed checks of access that are no result of the migration: the source's, and the target's if it is as open as
+/// the source. The scorecard in the appendix has them. None if the plan requires the domain.
+fn inherited_access(scorecard: &Scorecard) -> Vec<&CheckScore> {
+    let domains = scorecard.domains.iter().filter(|it| it.domain == Domain::Governance && !it.is_required);
+    let mut failed = Vec::from_iter(domains.flat_map(|domain| &domain.checks));
+    failed.retain(|check| check.check == Check::Access && check.result == Readiness::Fail);
+    let Some(source) = failed.iter().copied().find(|check| check.side == Some(Side::Source)) else {
+        return Vec::new();
+    };
+    failed.retain(|check| check.observed == source.observed);
+    failed
 }
 
 fn on_side(title: String, side: Option<Side>) -> String {

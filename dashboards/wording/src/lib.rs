@@ -7,6 +7,7 @@ mod alarm_rows;
 pub mod alarms;
 mod decisions;
 mod entry_kinds;
+pub mod estate;
 mod failed_checks;
 pub mod freshness;
 pub mod handbook;

@@ -304,6 +304,7 @@ impl ReportBuilder {
         let exported = OffsetDateTime::parse(&header.exported_at, &Rfc3339).ok();
         let at_ms = exported.map_or(0, |at| at.unix_timestamp() * 1_000).max(self.model.to.0);
         let measured_plan = self.measurements.plan().filter(|_| !self.measurements.is_empty());
+        let has_chosen_scorecard = measured_plan.is_some_and(|plan| plan.has_scorecard());
         let scorecard = measured_plan.map(|plan| self.measurements.scorecard(plan, at_ms));
         self.model.findings = std::mem::take(&mut self.failed_checks).finish(scorecard.as_ref());
         self.model.findings.extend(std::mem::take(&mut self.decisions).finish());
@@ -339,7 +340,8 @@ impl ReportBuilder {
             alarms: counts,
         };
         (self.model.verdict, self.model.tiles) = (summary.verdict(), summary.tiles());
-        add_findings(&mut self.model.verdict, &self.model.findings, scorecard.as_ref());
+        let chosen = scorecard.as_ref().filter(|_| has_chosen_scorecard);
+        add_findings(&mut self.model.verdict, &self.model.findings, chosen);
         let over_budget = self.freshness.over_budget(&self.measurements, self.model.to);
         self.model.verdict.because.extend(over_budget);
         self.model.verdict.because.extend(self.freshness.unobserved(&self.measurements, self.model.to));

@@ -190,9 +190,11 @@ impl Summary<'_> {
         };
         let good_if = |is_good| if is_good { Tone::Good } else { Tone::Caution };
         let knows_losses = self.diff.is_some() && !tally.has_uncounted_losses();
-        let longest = self.moves().flat_map(|one| &one.pauses).map(|pause| pause.pause).max();
+        // A move that was undone has paused its group too.
+        let longest = self.model.moves.iter().flat_map(|one| &one.pauses).map(|pause| pause.pause).max();
         // A later entry may have the end of a pause that was still open when its move ended.
-        let is_open = self.moves().any(|one| one.pauses.last().is_some_and(|pause| pause.is_lower_bound));
+        let is_open =
+            self.model.moves.iter().any(|one| one.pauses.last().is_some_and(|pause| pause.is_lower_bound));
         let at_least = if is_open { "at least " } else { "" };
         let alarms = &self.model.alarms;
         let signed = match chain.tone {

@@ -5,7 +5,7 @@ use towpath_plans::alarms::AlarmKind;
 use towpath_plans::evidence::{Body, GateRecord, Line, verify};
 use towpath_plans::gates::Verdict;
 use towpath_plans::readiness::history::{self, Period, Periods};
-use towpath_plans::readiness::{Check, DRILL_HOLD, Measurement};
+use towpath_plans::readiness::{Check, DRILL_HOLD, Measurement, Shortfall};
 use towpath_plans::transition::{GroupState, LinkState, MoveKind};
 use towpath_plans::{Plan, Side};
 use towpath_wording::report::report_model;
@@ -88,6 +88,20 @@ fn a_measurement_that_fails_only_under_a_later_plan_is_listed() {
         .after(1, adopted("2s"))
         .report_after(9);
     assert_eq!(Vec::from_iter(report.findings.iter().map(|it| it.kind)), [FindingKind::FailedCheck]);
+}
+
+#[test]
+fn open_access_is_a_failed_check_only_if_the_target_is_more_open_than_the_source() {
+    let open = |side| {
+        let shortfall = Shortfall::fail("no authorizer", "enable one");
+        Body::Measured(Box::new(
+            Measurement::new(Check::Access, Some(side), "open to everyone").lacking(shortfall),
+        ))
+    };
+    let mut pen = Pen::new();
+    let findings = pen.after(1, adopted("2s")).after(1, open(Side::Target)).report_after(9).findings;
+    assert!(findings[0].sentence.contains("on the target: no authorizer"), "{findings:?}");
+    assert!(pen.after(1, open(Side::Source)).report_after(9).findings.is_empty());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use towpath_dashboards::quantity::At;
 
 use super::evidence::{self, Record, report_model};
 use super::not_linked;
-use crate::view::{counted, moment};
+use crate::paths;
 use crate::visit::Visit;
 
 /// A report is one file that can be saved, so its style is inline. It has no script.
@@ -54,31 +54,16 @@ pub async fn estate_report(visit: Visit) -> Response {
     let visit = &visit;
     let families = stream::iter(states).map(|(name, state)| async move {
         let report = report_model(visit, &name).await;
-        FamilyEvidence { name, state, report: report.map_err(|problem| problem.message) }
+        let href = format!("{}/report", paths::evidence(&name));
+        FamilyEvidence { name, state, href, report: report.map_err(|problem| problem.message) }
     });
-    let scanned = service.scans().estates().into_iter().map(|estate| {
-        let (topics, groups) =
-            (counted(estate.unplanned.topics, "topic"), counted(estate.unplanned.groups, "group"));
-        let at_least = if estate.is_complete { "" } else { "at least " };
-        format!(
-            "On {} at {}, {at_least}{topics} and {groups} were in no plan, and have no evidence.",
-            estate.cluster,
-            moment(estate.observed_ms)
-        )
-    });
-    let mut coverage: Vec<String> = scanned.collect();
-    if coverage.is_empty() {
-        coverage.push(
-            "No cluster has been scanned, so the topics and groups outside these families are not known."
-                .into(),
-        );
-    }
+    let coverage = towpath_wording::estate::coverage(&service.scans().estates());
     let families = families.buffered(FAMILIES_AT_ONCE).collect().await;
     let (name, key) = (service.config().name.clone(), service.public_key().to_string());
     report(estate_report::render(&EstateReport {
         service: name,
         at: At(visit.now_ms),
-        key,
+        key: Some(key),
         families,
         coverage,
     }))
