@@ -96,10 +96,13 @@ class Estate:
         self.members.append(Member(self.bootstrap[cluster], topic, group, client_id))
         return self.members[-1]
 
-    def application(self, topic: str, groups: Iterable[str]) -> list[Member]:
-        """A topic on the source with 20 records, and one member of each group that has received them."""
+    def create_topic(self, topic: str) -> None:
         admin = AdminClient({"bootstrap.servers": self.bootstrap["legacy"], **QUIET})
         admin.create_topics([NewTopic(topic, 2, 1)])[topic].result()
+
+    def application(self, topic: str, groups: Iterable[str]) -> list[Member]:
+        """A topic on the source with 20 records, and one member of each group that has received them."""
+        self.create_topic(topic)
         self.produce("legacy", topic, [f"first-{number}" for number in range(20)])
         members = [self.consume("legacy", topic, group, client_id=group) for group in groups]
         until("the groups consume", lambda: all(len(member.values) == 20 for member in members))

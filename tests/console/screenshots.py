@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 
-from browser import NARROW, TABS, WIDE, click, launch
+from browser import NARROW, TABS, WIDE, click, click_other, launch
 from daemon import BINARY
 from playwright.sync_api import Page, expect, sync_playwright
 
@@ -32,14 +32,14 @@ def every_page(page: Page, console: str, folder: str) -> None:
         page.goto(console + path)
         save(page, folder, re.sub(r"\W+", "-", path).strip("-") or "estate")
     page.goto(f"{console}/families/searches")
-    click(page, "Cut over the producers")
+    click_other(page, "Cut over the producers")
     expect(page.locator(".heading .badge")).not_to_have_text("in progress")
     save(page, folder, "blocked")
     page.goto(f"{console}/families/carts")
     click(page, "Migrate")
     save(page, folder, "migrate")
     page.goto(f"{console}/families/product-views")
-    click(page, "Cut over the groups")
+    click_other(page, "Cut over the groups")
     expect(page.locator(".heading .badge")).to_have_text("passed")
     save(page, folder, "dry-run")
     click(page, "Cut over")

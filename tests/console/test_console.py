@@ -10,7 +10,7 @@ import threading
 import unittest
 import urllib.parse
 
-from browser import NARROW, TABS, WIDE, click, faults, follow, launch
+from browser import LAPTOP, NARROW, TABS, WIDE, click, click_other, faults, follow, launch, unfold
 from daemon import BINARY
 from estate import Estate
 from playwright.sync_api import expect, sync_playwright
@@ -93,12 +93,13 @@ class Migration(ConsoleTest):
         expect(page.get_by_role("row", name="orders")).to_contain_text("1 topic, 1 group")
         follow(page, "orders")
         expect(page.locator(".map")).to_contain_text("billing")
+        page.get_by_role("heading", name="Edit and link the plan").click()
         click(page, "Check the plan")
         self.confirm(page, "Link")
         follow(page, "Continue with orders")
 
         # No consumer has arrived on the target, so a gate blocks the move.
-        click(page, "Cut over the groups")
+        click_other(page, "Cut over the groups")
         self.expect_result(page, "blocked")
         gate = page.get_by_role("row", name="members-ready")
         expect(gate).to_contain_text(re.compile(r"fail.*Fix:", re.S))
@@ -143,7 +144,7 @@ class Migration(ConsoleTest):
         follow(page, "Continue with orders")
 
         estate.produce("towpath", "orders", ["forwarded"])
-        click(page, "Cut over the producers")
+        click_other(page, "Cut over the producers")
         self.accept(page, "--accept direct-writers", "the old producer is gone")
         self.assertNotIn("producers", estate.status("orders"), "accepting a risk runs nothing")
         self.confirm(page, "Cut over the producers")
@@ -190,13 +191,16 @@ class Migration(ConsoleTest):
         viewer = self.logged_in("viewer", "/console/families/parcels")
         expect(viewer.get_by_role("button", name="Migrate")).to_be_disabled()
         page = self.logged_in("operator", "/console/families/parcels")
+        expect(page.locator("main form button:visible")).to_have_text(["Migrate"])
+        unfold(page)
         page.get_by_label("Window").fill("at night")
-        click(page, "Migrate")
+        click(page, "Migrate with limits")
         expect(page.locator(".notice")).to_contain_text("such as 22:00-04:00")
-        page.go_back()
+        page.goto("/console/families/parcels")
+        unfold(page)
         page.get_by_label("What to move").select_option("Only the groups")
         page.get_by_label("Window").fill("00:00-24:00")
-        click(page, "Migrate")
+        click(page, "Migrate with limits")
         expect(page.locator(".timeline")).to_contain_text("when it is redeployed: tracker")
         expect(page.locator(".notice").first).to_contain_text("moves begin only in 00:00-24:00 UTC")
         expect(page.locator(".command")).to_have_text("towpath migrate parcels --until consumers --window 00:00-24:00")
@@ -248,7 +252,7 @@ class Migration(ConsoleTest):
         groups = ["canary", "second", {"name": "third", "after": ["second"]}]
         self.estate.linked("waves", groups, waves={"canary": "canary", "soak": "10m"})
         page = self.logged_in("operator", "/console/families/waves")
-        click(page, "Cut over the groups")
+        click_other(page, "Cut over the groups")
         self.confirm(page, "Cut over")
         expect(page.get_by_role("row", name="Wave 1 (canary)")).to_contain_text("soaking")
         expect(page.get_by_role("row", name="Wave 3")).to_contain_text("waiting")
@@ -300,7 +304,7 @@ class Migration(ConsoleTest):
         self.estate.linked("shared", ["mine", "theirs"])
         self.estate.towpath("cutover", "shared", "--group", "theirs")
         page = self.logged_in("operator", "/console/families/shared")
-        click(page, "Cut over the groups")
+        click_other(page, "Cut over the groups")
         expect(page.get_by_role("button", name="Cut over", exact=True)).to_be_enabled()
         self.estate.towpath("rollback", "shared", "--group", "theirs")
         expect(page.locator("form", has_text="Reason")).to_contain_text("something has moved")
@@ -314,6 +318,78 @@ class Migration(ConsoleTest):
         click(page, "Check the plan")
         expect(page.locator(".notice")).to_contain_text("plan.yaml:5")
         expect(page.get_by_label("Plan")).to_have_value(plan)
+
+
+class UntidyEstate(ConsoleTest):
+    settings = {"catalogs": {}}
+    TOPICS = [
+        "shop.orders.enriched.v2_with_customer_segments",
+        "CustomerLifetimeValuePredictionsBackfill2024",
+        "product-recommendation-impressions-eu-central-1",
+        "carts",
+        "inventory_deltas",
+        "searches",
+        "x",
+        "pricing.updates",
+        "feedback-labels",
+    ]
+
+    def test_ten_families_are_migrated_and_completed_together_and_every_page_stays_readable(self):
+        estate = self.estate
+        estate.create_topic("empty")
+        groups = {topic: f"{topic}_StreamProcessor" for topic in self.TOPICS[:4]}
+        old = [estate.application(topic, [groups[topic]] if topic in groups else []) for topic in self.TOPICS]
+        page = self.logged_in("approver")
+        page.set_viewport_size(LAPTOP)
+        expect(page.get_by_role("row", name="1 topic, 1 group")).to_have_count(4)
+        expect(page.get_by_role("button", name="Migrate 10 families…")).to_be_visible()
+        follow(page, "carts")
+        click(page, "Migrate")
+        self.confirm(page, "Migrate")
+        page.goto("/console")
+        expect(page.get_by_role("button", name="Migrate 9 families…")).to_be_visible()
+        self.assertEqual(self.post(self.logged_in("viewer"), "/console/batches", command="migrate").status, 403)
+        click(page, "Migrate 9 families…")
+        expect(page.get_by_role("checkbox")).to_have_count(9)
+        self.assertEqual(faults(page), [])
+        self.assertEqual(self.post(self.logged_in("operator"), page.url, family="x").status, 409, "another user")
+        page.get_by_role("checkbox", name="x", exact=True).uncheck()
+        click(page, "Migrate")
+        expect(page.get_by_role("link", name=re.compile("^(in progress|done)$"))).to_have_count(8)
+        families = [family["family"] for family in estate.towpath("status")["families"]]
+        self.assertEqual((len(families), "x" in families), (9, False))
+
+        page.goto("/console")
+        expect(page.locator(".tiles > div", has_text="Need attention")).to_have_text("Need attention0")
+        expect(page.locator("body")).not_to_contain_text(re.compile("Scorecard|Tables"))
+        self.assert_readable(page, families)
+
+        for topic, group in groups.items():
+            estate.consume("towpath", topic, group)
+        for members in old:
+            for member in members:
+                member.stop()
+        estate.towpath("migrate", *families)
+        page.goto("/console")
+        click(page, "Complete 9 families…")
+        expect(page.get_by_role("checkbox")).to_have_count(9)
+        page.get_by_label("Type the number").fill("8")
+        click(page, "Complete")
+        expect(page.locator(".notice")).to_contain_text("type the number of selected families: 9")
+        follow(page, "Go back")
+        page.get_by_label("Type the number").fill("9")
+        click(page, "Complete")
+        expect(page.get_by_role("link", name="done")).to_have_count(9)
+        self.assert_readable(page, families)
+
+    def assert_readable(self, page, families):
+        paths = ["", "/map", "/brokers", "/history", "/evidence", "/estate-report"]
+        longest = max(families, key=len)
+        paths += [f"/families/{longest}{tab}" for tab in TABS] + ["/families/empty", f"/evidence/{longest}/report"]
+        for path in paths:
+            with self.subTest(path):
+                page.goto(f"/console{path}")
+                self.assertEqual(faults(page), [])
 
 
 class Access(ConsoleTest):
@@ -385,7 +461,7 @@ class Access(ConsoleTest):
 
     def test_one_user_cannot_run_the_dry_run_of_another(self):
         page = self.logged_in("operator", "/console/families/views")
-        click(page, "Pause the mirror")
+        click_other(page, "Pause the mirror")
         self.expect_result(page, "passed")
         for role in ["viewer", "approver"]:
             self.assertEqual(self.post(self.logged_in(role), f"{page.url}/run").status, 409)
@@ -480,6 +556,8 @@ class Access(ConsoleTest):
                 ),
             )
 
+        tab_to("[data-key='Other commands'] summary")
+        page.keyboard.press("Enter")
         tab_to("[data-key='Pause the mirror'] button")
         with page.expect_navigation():
             page.keyboard.press("Enter")
@@ -564,7 +642,7 @@ class Demo(unittest.TestCase):
             expect(page.get_by_role("row", name=family)).to_contain_text(stage, timeout=2 * WAIT_MS)
         self.assertEqual(page.request.get(page.url, headers={"Host": "rebound.example"}).status, 403)
         follow(page, "carts")
-        click(page, "Cut over the groups")
+        click_other(page, "Cut over the groups")
         click(page, "Cut over")
         expect(page.locator(".heading .badge")).to_have_text("done")
         demo.send_signal(signal.SIGINT)

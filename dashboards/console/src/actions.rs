@@ -1,18 +1,20 @@
-//! The handlers of the forms: a dry run, the acceptance of a risk, the real command, and an abort.
+//! The handlers of the forms: a dry run, the acceptance of a risk, the real command, an abort, and the same steps
+//! for a [batch](crate::batches).
 
 use std::time::Duration;
 
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
-use towpath_api::{AbortBody, OperationView, Problem, RequestOptions};
+use towpath_api::{AbortBody, OperationView, Problem};
 use towpath_plans::gates::Risk;
 use towpath_plans::readiness::Scorecard;
 
-use crate::command::{Accepted, Command, Verb};
+use crate::batches;
+use crate::command::{Accepted, Command, Verb, options};
 use crate::pages::{link, review};
 use crate::paths;
-use crate::reviews::{Review, situation};
+use crate::reviews::Review;
 use crate::view::{Links, Notice, Page, Tone};
 use crate::visit::{Submission, Visit};
 
@@ -96,25 +98,61 @@ pub async fn abort(Path(id): Path<String>, Submission { visit, form }: Submissio
     }
 }
 
+/// Begins the dry runs of `migrate` or `complete` for the families that are due.
+pub async fn begin_batch(Submission { visit, form }: Submission) -> Response {
+    let blocked = |reason: &str| not_started(&visit, paths::ESTATE, Notice::new(Tone::Bad, reason));
+    let verb = match Command::parse(&form) {
+        Ok(command) => command.verb,
+        Err(message) => return blocked(message),
+    };
+    if let Some(denial) = visit.denial(verb.right()) {
+        return visit.respond(
+            StatusCode::FORBIDDEN,
+            Page::new("Nothing was changed").with(Notice::new(Tone::Bad, denial)),
+        );
+    }
+    let commands = batches::commands(&visit.console.estate.get(visit.service()), verb);
+    if commands.is_empty() {
+        return blocked("No family is due for this command.");
+    }
+    Redirect::to(&paths::batch(&batches::check(visit, verb, commands))).into_response()
+}
+
+/// Runs the commands of the selected families, whose dry runs must have passed.
+pub async fn run_batch(Path(id): Path<String>, Submission { visit, form }: Submission) -> Response {
+    let blocked = |notice: Notice| not_started(&visit, &paths::batch(&id), notice);
+    let bad = |reason: &str| blocked(Notice::new(Tone::Bad, reason));
+    let Some(batch) = visit.console.batches.get(&id) else { return bad(FORGOTTEN) };
+    if let Some(notice) = too_long(form.get("reason")) {
+        return blocked(notice);
+    }
+    let mut selected = Vec::new();
+    for (index, item) in batch.items().iter().enumerate() {
+        if form.all("family").any(|family| family == item.command.family) {
+            if let Some(obstacle) = item.obstacle(&visit) {
+                return bad(&format!("{}: {obstacle}", item.command.family));
+            }
+            selected.push(index);
+        }
+    }
+    if selected.is_empty() {
+        return bad("Select at least one family.");
+    }
+    if batch.verb == Verb::Complete && form.get("count").trim() != selected.len().to_string() {
+        return bad(&format!("To complete them, type the number of selected families: {}.", selected.len()));
+    }
+    batches::run(visit, batch, selected, form.get("reason").to_owned());
+    Redirect::to(&paths::batch(&id)).into_response()
+}
+
 const FORGOTTEN: &str = "The service no longer has this dry run. Repeat it.";
 
 fn reviewed(visit: &Visit, id: &str) -> Option<(Review, OperationView)> {
     Some((visit.console.reviews.get(id)?, visit.service().operations().get(id)?.view()))
 }
 
-fn options(reason: &str, dry_run: bool) -> RequestOptions {
-    RequestOptions {
-        actor: "console".into(),
-        reason: reason.trim().to_owned(),
-        dry_run,
-        ..RequestOptions::default()
-    }
-}
-
 async fn start(visit: &Visit, command: Command, reason: &str, is_dry_run: bool) -> Response {
-    if reason.chars().count() > REASON_CHARS_MAX {
-        let notice =
-            Notice::new(Tone::Bad, format!("The reason is longer than {REASON_CHARS_MAX} characters."));
+    if let Some(notice) = too_long(reason) {
         return not_started(visit, &paths::family(&command.family), notice);
     }
     let view = match command.send(&visit.console.gateway, &visit.caller, options(reason, is_dry_run)).await {
@@ -125,18 +163,16 @@ async fn start(visit: &Visit, command: Command, reason: &str, is_dry_run: bool) 
     if !is_dry_run && matches!(command.verb, Verb::PauseMigration | Verb::ResumeMigration) {
         return Redirect::to(&paths::family(&view.family)).into_response();
     }
-    let command = Command { family: view.family.clone(), ..command };
-    visit.console.reviews.add(Review {
-        operation: view.id.clone(),
-        situation: situation(visit, &command),
-        command,
-        caller: visit.caller.clone(),
-        is_used: false,
-    });
+    visit.console.reviews.add(visit, &view, command);
     if let Some(operation) = visit.service().operations().get(&view.id).filter(|_| is_dry_run) {
         drop(tokio::time::timeout(DRY_RUN_WAIT, operation.ended()).await);
     }
     Redirect::to(&paths::operation(&view.id)).into_response()
+}
+
+fn too_long(reason: &str) -> Option<Notice> {
+    (reason.chars().count() > REASON_CHARS_MAX)
+        .then(|| Notice::new(Tone::Bad, format!("The reason is longer than {REASON_CHARS_MAX} characters.")))
 }
 
 fn rejected(visit: &Visit, command: &Command, problem: Problem) -> Response {
@@ -144,6 +180,10 @@ fn rejected(visit: &Visit, command: &Command, problem: Problem) -> Response {
         (Some(_), _) => visit.failed(StatusCode::FORBIDDEN, "Nothing was changed", problem),
         (None, Verb::Link) => {
             visit.respond(StatusCode::UNPROCESSABLE_ENTITY, link::editor(visit, &command.plan, Some(problem)))
+        }
+        // The plan may have been linked before its migration was rejected.
+        (None, Verb::Migrate) if !command.plan.is_empty() => {
+            visit.failed(StatusCode::CONFLICT, "The migration has not started", problem)
         }
         (None, _) => not_started(visit, &paths::family(&command.family), problem.into()),
     }

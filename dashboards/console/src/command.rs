@@ -3,7 +3,7 @@
 
 use towpath_api::{
     CommandBody, ConnectorsBody, CostBody, DrillBody, DrillKind, LinkBody, MigrateBody, OperationView,
-    Problem, RequestOptions, WHEN_READY_DEFAULT_MS,
+    PlanText, Problem, RequestOptions, WHEN_READY_DEFAULT_MS, exit,
 };
 use towpath_linker::http::Gateway;
 use towpath_linker::http::guard::{Caller, Right};
@@ -148,8 +148,10 @@ pub struct Command {
     pub when_ready: bool,
     pub until: Option<Until>,
     pub window: Option<Window>,
-    /// The YAML of `link`.
+    /// The YAML of `link`, or of a family that `migrate` must link first.
     pub plan: String,
+    /// The plans that a dry run of `migrate` treats as linked.
+    pub beside: Vec<PlanText>,
     pub accepted: Vec<Accepted>,
 }
 
@@ -167,6 +169,7 @@ impl Command {
             until: None,
             window: None,
             plan: String::new(),
+            beside: Vec::new(),
             accepted: Vec::new(),
         }
     }
@@ -282,7 +285,11 @@ impl Command {
         // `--resume` has no dry run of its own. The dry run of `migrate` lists the remaining steps.
         let verb = if is_dry_run && self.verb == Verb::ResumeMigration { Verb::Migrate } else { self.verb };
         let (before, after) = verb.spec().words;
-        let subject = if self.verb == Verb::Link { PLAN_FILE.to_owned() } else { shell_word(&self.family) };
+        let subject = if self.verb == Verb::Link || !self.plan.is_empty() {
+            PLAN_FILE.to_owned()
+        } else {
+            shell_word(&self.family)
+        };
         let mut parts = vec![format!("towpath {before} {subject}{after}")];
         parts.extend(self.group.as_ref().map(|group| shell_option("--group", group)));
         parts.extend(self.partitions.map(|count| format!("--partitions {count}")));
@@ -333,19 +340,22 @@ impl Command {
         }
         let (route, request) = (self.route(), body.request.clone());
         match self.verb {
-            Verb::Link => {
-                let body =
-                    LinkBody { file: PLAN_FILE.into(), yaml: self.plan.clone(), request, beside: Vec::new() };
-                gateway.post(caller, "/v1/links", &body).await
-            }
+            Verb::Link => self.begin_link(gateway, caller, request).await,
             Verb::CutoverConnectors | Verb::RollbackConnectors => {
                 let body =
                     ConnectorsBody { request, connector: None, accept: body.accept, accept_schemas: false };
                 gateway.post(caller, &route, &body).await
             }
             Verb::Migrate => {
+                let mut plans = Vec::new();
+                if !request.dry_run {
+                    self.link_plan(gateway, caller, request.clone()).await?;
+                } else if !self.plan.is_empty() {
+                    plans.clone_from(&self.beside);
+                    plans.push(PlanText { file: PLAN_FILE.into(), yaml: self.plan.clone() });
+                }
                 let body =
-                    MigrateBody { request, until: self.until, window: self.window, ..MigrateBody::default() };
+                    MigrateBody { request, until: self.until, window: self.window, paused: None, plans };
                 gateway.post(caller, &route, &body).await
             }
             Verb::PauseMigration | Verb::ResumeMigration => {
@@ -357,6 +367,46 @@ impl Command {
             Verb::Cost => gateway.post(caller, &route, &CostBody { request, ..CostBody::default() }).await,
             _ => gateway.post(caller, &route, &body).await,
         }
+    }
+
+    /// Links the command's plan, if it has one, and waits until the family runs.
+    pub async fn link_plan(
+        &self,
+        gateway: &Gateway,
+        caller: &Caller,
+        request: RequestOptions,
+    ) -> Result<(), Problem> {
+        if self.plan.is_empty() {
+            return Ok(());
+        }
+        let mut view = self.begin_link(gateway, caller, request).await?;
+        if let Some(operation) = gateway.service.operations().get(&view.id) {
+            view = operation.ended().await;
+        }
+        if view.exit_code == Some(exit::DONE) {
+            return Ok(());
+        }
+        let message = view.problem.unwrap_or_else(|| "the link has not started".to_owned());
+        Err(view.error.unwrap_or(Problem { kind: "operation".into(), message, fix: None }))
+    }
+
+    async fn begin_link(
+        &self,
+        gateway: &Gateway,
+        caller: &Caller,
+        request: RequestOptions,
+    ) -> Result<OperationView, Problem> {
+        let body = LinkBody { file: PLAN_FILE.into(), yaml: self.plan.clone(), request, beside: Vec::new() };
+        gateway.post(caller, "/v1/links", &body).await
+    }
+}
+
+pub fn options(reason: &str, dry_run: bool) -> RequestOptions {
+    RequestOptions {
+        actor: "console".into(),
+        reason: reason.trim().to_owned(),
+        dry_run,
+        ..RequestOptions::default()
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use towpath_api::{Discovery, ServiceStatus};
 use towpath_linker::service::Service;
-use towpath_plans::discovery::ProposedFamily;
+use towpath_plans::discovery::{FindingSeverity, ProposedFamily, plan_file};
 use towpath_plans::model::TopicSelector;
 
 use crate::family::Family;
@@ -29,6 +29,8 @@ pub struct Proposed {
     index: usize,
     /// Whether a linked plan has some of its topics or groups.
     pub is_partly_planned: bool,
+    /// Whether the proposed plan needs no edit: it has no blocker, and overlaps or replaces no other plan.
+    pub can_migrate: bool,
     pub topics: usize,
     pub groups: usize,
 }
@@ -36,6 +38,10 @@ pub struct Proposed {
 impl Proposed {
     pub fn family(&self) -> &ProposedFamily {
         &self.scan.proposal.families[self.index]
+    }
+
+    pub fn plan(&self) -> String {
+        plan_file(&self.scan.inventory, &self.scan.target, self.family())
     }
 }
 
@@ -75,6 +81,8 @@ pub fn scans(service: &Service) -> Vec<Arc<Discovery>> {
 }
 
 fn unplanned(scan: &Arc<Discovery>, linked: &[Family]) -> Vec<Proposed> {
+    let names: HashSet<&str> =
+        linked.iter().filter(|family| !family.is("cancelled")).map(Family::name).collect();
     let linked = linked
         .iter()
         .filter(|family| family.status.source.id == scan.inventory.cluster_id && !family.is("cancelled"));
@@ -94,7 +102,10 @@ fn unplanned(scan: &Arc<Discovery>, linked: &[Family]) -> Vec<Proposed> {
         let topics = family.topics.iter().filter(|topic| !is_mirrored(topic)).count();
         let groups = family.groups.iter().filter(|group| !groups.contains(group.as_str())).count();
         let is_partly_planned = topics < family.topics.len() || groups < family.groups.len();
-        Proposed { scan: scan.clone(), index, is_partly_planned, topics, groups }
+        let can_migrate = !is_partly_planned
+            && !names.contains(family.name.as_str())
+            && family.count(FindingSeverity::Blocker) == 0;
+        Proposed { scan: scan.clone(), index, is_partly_planned, can_migrate, topics, groups }
     });
     proposals.filter(|proposed| proposed.topics + proposed.groups > 0).collect()
 }

@@ -249,7 +249,7 @@ impl Family {
             _ if self.has_doubts || self.is("halted") => {
                 Cell::badge(Tone::Caution, "incomplete").note(compared)
             }
-            Verdict::Pass if diff.records == 0 => Cell::soft("no records yet"),
+            _ if diff.records == 0 && diff.uncompared == 0 => Cell::soft("no records yet"),
             Verdict::Pass if !is_behind => Cell::badge(Tone::Good, "equal").note(compared),
             _ => Cell::badge(Tone::Caution, "incomplete")
                 .note(format!("{} not compared", count(diff.uncompared))),

@@ -9,6 +9,7 @@
 mod access;
 mod actions;
 mod assets;
+mod batches;
 mod command;
 mod estate;
 mod family;
@@ -35,6 +36,7 @@ struct Console {
     gateway: Gateway,
     sessions: sessions::Sessions,
     reviews: reviews::Reviews,
+    batches: batches::Batches,
     trends: Arc<trends::Trends>,
     estate: estate::LatestEstate,
     chains: pages::evidence::RecentChains,
@@ -56,6 +58,7 @@ pub fn console() -> http::Console {
                 service.config().console.session_ms.get(),
             ),
             reviews: Default::default(),
+            batches: Default::default(),
             trends: trends::Trends::start(service),
             estate: Default::default(),
             chains: Default::default(),
@@ -87,6 +90,8 @@ fn router(console: Arc<Console>) -> Router {
         .route("/console/operations/{id}/accept", post(actions::accept))
         .route("/console/operations/{id}/run", post(actions::run))
         .route("/console/operations/{id}/abort", post(actions::abort))
+        .route(paths::BATCHES, post(actions::begin_batch))
+        .route("/console/batches/{id}", get(pages::batch::page).post(actions::run_batch))
         .route(paths::LOGOUT, post(access::log_out))
         .route("/console/{*unknown}", get(pages::not_found))
         .layer(from_fn_with_state(console.clone(), access::authenticate))

@@ -11,6 +11,7 @@ pub const HISTORY: &str = "/console/history";
 pub const EVIDENCE: &str = "/console/evidence";
 pub const ESTATE_REPORT: &str = "/console/estate-report";
 pub const COMMANDS: &str = "/console/commands";
+pub const BATCHES: &str = "/console/batches";
 pub const LOGIN: &str = "/console/login";
 pub const LOGOUT: &str = "/console/logout";
 
@@ -37,6 +38,10 @@ pub fn table(name: &str) -> String {
 
 pub fn operation(id: &str) -> String {
     format!("/console/operations/{}", segment(id))
+}
+
+pub fn batch(id: &str) -> String {
+    format!("{BATCHES}/{}", segment(id))
 }
 
 pub fn evidence(family: &str) -> String {

@@ -11,7 +11,7 @@ use towpath_plans::transition::GroupState;
 use crate::command::Command;
 use crate::visit::Visit;
 
-const KEPT_MAX: usize = 200;
+const KEPT_MAX: usize = 400;
 /// The real command evaluates its gates again. This limit is for the person, who decides by what the dry run
 /// has shown.
 const VALID_MS: i64 = 10 * 60_000;
@@ -22,7 +22,7 @@ pub struct Review {
     pub command: Command,
     pub caller: Caller,
     /// See [`situation`].
-    pub situation: Option<blake3::Hash>,
+    situation: Option<blake3::Hash>,
     /// Whether the real command has been started from this dry run.
     pub is_used: bool,
 }
@@ -59,7 +59,7 @@ impl Review {
 
 /// A digest of what decides which clients a command moves: the plan, and where the affected groups and the
 /// producers are. The real command must not move what its dry run has not shown.
-pub fn situation(visit: &Visit, command: &Command) -> Option<blake3::Hash> {
+fn situation(visit: &Visit, command: &Command) -> Option<blake3::Hash> {
     visit.service().journal().with(|recorded| {
         let record = recorded.families.get(&command.family)?;
         let affected =
@@ -75,7 +75,16 @@ pub fn situation(visit: &Visit, command: &Command) -> Option<blake3::Hash> {
 pub struct Reviews(Mutex<VecDeque<Review>>);
 
 impl Reviews {
-    pub fn add(&self, review: Review) {
+    /// Keeps the command that has begun this operation.
+    pub fn add(&self, visit: &Visit, begun: &OperationView, command: Command) {
+        let command = Command { family: begun.family.clone(), ..command };
+        let review = Review {
+            operation: begun.id.clone(),
+            situation: situation(visit, &command),
+            command,
+            caller: visit.caller.clone(),
+            is_used: false,
+        };
         let mut all = self.0.lock();
         all.push_front(review);
         all.truncate(KEPT_MAX);

@@ -119,9 +119,11 @@ impl Visit {
             }
             Caller::Unauthenticated => ("Local access".to_owned(), None),
         };
+        let config = self.service().config();
+        let has_tables = !config.catalogs.is_empty();
         page.framed(
             status,
-            Some(Chrome { service: self.service().config().name.clone(), user, logout, now_ms: self.now_ms }),
+            Some(Chrome { service: config.name.clone(), user, logout, now_ms: self.now_ms, has_tables }),
         )
     }
 

@@ -4,9 +4,10 @@ use axum::response::Response;
 use towpath_plans::discovery::{EstateNode, FindingSeverity, NodeKind, ProposedFamily, plan_file};
 
 use super::{capitalized, link};
+use crate::command::{Command, Verb};
 use crate::paths;
 use crate::view::{
-    Card, Cell, Facts, Link, Map, Notice, Page, Table, Tone, age, count, counted, duration, size,
+    Card, Cell, Facts, Link, Map, Notice, Page, Style, Table, Tone, age, count, counted, duration, size,
 };
 use crate::visit::Visit;
 
@@ -43,6 +44,15 @@ pub async fn page(visit: Visit) -> Response {
         .limits
         .iter()
         .map(|limit| Notice::new(Tone::Plain, limit.message(&scan.inventory.cluster)).fix(&limit.fix));
+    let plan = plan_file(&scan.inventory, &scan.target, family);
+    let can_migrate = (estate.unplanned.iter())
+        .any(|it| it.can_migrate && it.scan.inventory.cluster == cluster && it.family().name == name);
+    let migrate = can_migrate.then(|| {
+        let command = Command { plan: plan.clone(), ..Command::new(Verb::Migrate, name) };
+        Card::new("Migration")
+            .note("Mirrors and compares the topics, and moves each application when its owners have redeployed it.")
+            .with(visit.button(Verb::Migrate.label(), &command).style(Style::Primary))
+    });
     let unknown = || Cell::soft("not visible");
     let tiles = Facts::tiles()
         .with("Topics", Cell::text(count(family.topics.len())).note(counted(family.partitions, "partition")))
@@ -70,8 +80,9 @@ pub async fn page(visit: Visit) -> Response {
             .maybe(planned)
             .with(tiles)
             .maybe((!family.findings.is_empty()).then(|| findings(family)))
+            .maybe(migrate)
             .with(relations(&visit, family))
-            .with(link::card(&visit, &plan_file(&scan.inventory, &scan.target, family)))
+            .with(link::card(&visit, &plan).folded_if(can_migrate))
             .maybe((limits.len() > 0).then(|| Card::new("Limits of the source").maybe(limits)))
             .maybe((gaps.len() > 0).then(|| Card::new("Not visible to the scan").maybe(gaps))),
     )

@@ -12,7 +12,7 @@ use towpath_plans::{OperationKind, Side};
 use towpath_wording::alarms::{of_service, reports_start_of, severity};
 
 use super::family::cautions;
-use super::{ROWS, alarms, discovered, migration};
+use super::{ROWS, alarms, batch, discovered, migration};
 use crate::estate::{Estate, Proposed};
 use crate::family::Family;
 use crate::paths;
@@ -49,7 +49,7 @@ pub async fn families(visit: Visit) -> Response {
     let rows = rows
         .chain(estate.unplanned.iter().map(Row::Unplanned))
         .chain(ended.iter().map(|family| Row::Linked(family)));
-    let columns = [
+    let mut columns = vec![
         "Family",
         "Stage",
         "Next",
@@ -58,11 +58,15 @@ pub async fn families(visit: Visit) -> Response {
         "Groups on target",
         "Producers",
         "Rollback window",
-        "Scorecard",
         "Alarms",
     ];
-    let table =
-        |rows: Vec<Row<'_>>| Table::new(&columns).rows(rows.iter().map(|row| row.cells(&visit))).into();
+    let has_scorecards = estate.linked.iter().any(|family| family.plan.has_scorecard());
+    if has_scorecards {
+        columns.push("Scorecard");
+    }
+    let table = |rows: Vec<Row<'_>>| {
+        Table::new(&columns).rows(rows.iter().map(|row| row.cells(&visit, has_scorecards))).into()
+    };
     let operations =
         estate.status.under_way.iter().filter(|it| it.verb != OperationKind::Migrate).take(NOTICES_MAX).map(
             |it| {
@@ -76,7 +80,13 @@ pub async fn families(visit: Visit) -> Response {
             .maybe(notices(&visit, &estate, active))
             .maybe(operations)
             .with(tiles(&estate))
-            .with(Card::new("Families").with(visit.list("families", ROWS, rows, Row::text, table)))
+            .with(Card::new("Families").maybe(batch::buttons(&visit, &estate)).with(visit.list(
+                "families",
+                ROWS,
+                rows,
+                Row::text,
+                table,
+            )))
             .maybe(workers(&estate.status.workers))
             .with(Columns::of(
                 [clusters(&visit, &estate)]
@@ -309,8 +319,8 @@ impl Row<'_> {
         }
     }
 
-    fn cells(&self, visit: &Visit) -> Vec<Cell> {
-        match self {
+    fn cells(&self, visit: &Visit, has_scorecards: bool) -> Vec<Cell> {
+        let mut cells = match self {
             Row::Linked(family) => {
                 let status = &family.status;
                 vec![
@@ -323,7 +333,6 @@ impl Row<'_> {
                     format!("{} of {}", count(family.moved_groups()), count(status.groups.len())).into(),
                     producers(family),
                     family.rollback_window(&status.groups),
-                    family.scorecard(visit.service()),
                     alarms::badge(&status.alarm_details),
                 ]
             }
@@ -349,16 +358,22 @@ impl Row<'_> {
                 vec![
                     name,
                     stage,
-                    Cell::soft("Link a plan"),
+                    Cell::soft(if proposed.can_migrate { "Migrate" } else { "Edit the plan" }),
                     Cell::none(),
                     Cell::none(),
                     groups,
                     producers,
                     Cell::none(),
                     Cell::none(),
-                    Cell::none(),
                 ]
             }
+        };
+        if has_scorecards {
+            cells.push(match self {
+                Row::Linked(family) if family.plan.has_scorecard() => family.scorecard(visit.service()),
+                _ => Cell::none(),
+            });
         }
+        cells
     }
 }

@@ -24,5 +24,5 @@ pub fn card(visit: &Visit, plan: &str) -> Card {
     let form =
         visit.button("Check the plan", &Command::new(Verb::Link, "")).field(field).style(Style::Primary);
     let note = "The check changes nothing. A plan with the name of a linked family replaces that family's plan. Keep a copy of the file.";
-    Card::new("Link the family").note(note).with(form)
+    Card::new("Edit and link the plan").note(note).with(form)
 }

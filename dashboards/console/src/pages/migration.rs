@@ -1,13 +1,14 @@
 //! What a family does next, who it is waiting for, and the buttons of `migrate`.
 
 use towpath_api::Wait;
+use towpath_linker_base::state::Migration;
 use towpath_plans::migration::{Stage, Until};
 
 use super::capitalized;
 use crate::command::{Command, Verb};
 use crate::family::Family;
 use crate::paths;
-use crate::view::{Cell, Field, Form, Html, Link, Notice, Style, Tone, counted};
+use crate::view::{Cell, Field, Form, Link, Notice, Style, Tone, counted};
 use crate::visit::Visit;
 
 const WAITS_SHOWN_MAX: usize = 5;
@@ -87,27 +88,36 @@ pub fn waits(family: &Family) -> Vec<Notice> {
     notices
 }
 
-/// The buttons that start, pause or resume the migration; `None` if nothing is left to move.
-pub fn buttons(visit: &Visit, family: &Family) -> Option<Html> {
+/// The button that starts, pauses or resumes the migration; `None` if nothing is left to move.
+pub fn button(visit: &Visit, family: &Family) -> Option<Form> {
     let button = |verb: Verb| visit.button(verb.label(), &Command::new(verb, family.name()));
-    let migration =
-        visit.service().journal().with(|recorded| recorded.migration_of(family.name())?.migration.clone());
-    let Some(migration) = migration else {
-        let start = with_limits(button(Verb::Migrate)).style(Style::Primary).disabled(family.unavailable());
-        return family.next_stage.is_some().then(|| start.into());
+    let verb = match in_progress(visit, family) {
+        Some(migration) if migration.paused.is_some() => Verb::ResumeMigration,
+        Some(_) => return Some(button(Verb::PauseMigration)),
+        None if family.next_stage.is_some() => Verb::Migrate,
+        None => return None,
     };
-    if migration.paused.is_some() {
-        return Some(
-            button(Verb::ResumeMigration).disabled(family.unavailable()).style(Style::Primary).into(),
-        );
-    }
-    Some(button(Verb::PauseMigration).into())
+    Some(button(verb).disabled(family.unavailable()).style(Style::Primary))
 }
 
-fn with_limits(form: Form) -> Form {
+/// The form that starts a migration with `--until` or `--window`.
+pub fn limited_start(visit: &Visit, family: &Family) -> Option<Form> {
+    if family.next_stage.is_none() || in_progress(visit, family).is_some() {
+        return None;
+    }
     let options = [("", "Groups and producers"), (Until::Consumers.as_str(), "Only the groups")];
     let options = options.map(|(value, text)| (value.to_owned(), text.to_owned())).into();
-    form.field(Field::Choice { name: "until", label: "What to move", options, value: String::new() }).field(
-        Field::Optional { name: "window", label: "Window in UTC (optional)", placeholder: "HH:MM-HH:MM" },
-    )
+    let form = visit
+        .button("Migrate with limits", &Command::new(Verb::Migrate, family.name()))
+        .field(Field::Choice { name: "until", label: "What to move", options, value: String::new() })
+        .field(Field::Optional {
+            name: "window",
+            label: "Window in UTC (optional)",
+            placeholder: "HH:MM-HH:MM",
+        });
+    Some(form.disabled(family.unavailable()))
+}
+
+fn in_progress(visit: &Visit, family: &Family) -> Option<Migration> {
+    visit.service().journal().with(|recorded| recorded.migration_of(family.name())?.migration.clone())
 }

@@ -1,6 +1,7 @@
 //! The pages. Each assembles parts of `view` from what the service has observed.
 
 mod alarms;
+pub mod batch;
 pub mod brokers;
 pub mod discovered;
 pub mod downloads;

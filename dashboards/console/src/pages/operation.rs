@@ -149,7 +149,7 @@ fn of_view(visit: &Visit, summary: &OperationSummary, view: &OperationView) -> P
         Some(family) if is_migrating => Some(
             Card::new(format!("Next: {}", migration::next_in_brief(family).text))
                 .maybe(migration::waits(family))
-                .maybe(migration::buttons(visit, family)),
+                .maybe(migration::button(visit, family)),
         ),
         _ => None,
     };

@@ -119,21 +119,28 @@ fn acceptance(visit: &Visit, review: &Review, dry_run: &OperationView) -> Option
     Some(Card::new("Accept a risk").note(note).dangerous().with(form))
 }
 
-fn confirmation(visit: &Visit, review: &Review, dry_run: &OperationView) -> Card {
-    let command = &review.command;
-    let reason = Field::Text {
+pub(super) fn reason_field(value: String) -> Field {
+    Field::Text {
         name: "reason",
         label: "Reason, recorded in the evidence".into(),
-        value: dry_run.request.reason.clone(),
+        value,
         is_required: false,
-    };
+    }
+}
+
+pub(super) fn irreversible() -> Notice {
+    Notice::new(Tone::Bad, "This cannot be undone. Afterwards, no rollback is possible.")
+}
+
+fn confirmation(visit: &Visit, review: &Review, dry_run: &OperationView) -> Card {
+    let command = &review.command;
     let label = match &dry_run.outcome {
         Some(Outcome::DryRun(outcome)) if outcome.only_acknowledges => "Acknowledge the alarms".to_owned(),
         _ => command.label(),
     };
     let form = visit
         .form(&format!("{}/run", paths::operation(&dry_run.id)), &label)
-        .field(reason)
+        .field(reason_field(dry_run.request.reason.clone()))
         .style(Style::Primary)
         .command(command.text(false))
         .disabled(visit.denial(command.verb.right()))
@@ -157,9 +164,7 @@ fn confirmation(visit: &Visit, review: &Review, dry_run: &OperationView) -> Card
             let form = form
                 .field(Field::Text { name: "name", label, value: String::new(), is_required: true })
                 .style(Style::Danger);
-            card.dangerous()
-                .with(Notice::new(Tone::Bad, "This cannot be undone. Afterwards, no rollback is possible."))
-                .with(form)
+            card.dangerous().with(irreversible()).with(form)
         }
         Verb::TargetLost => {
             let label = "The target is stopped and serves no consumers. Otherwise, they would consume in parallel with those on the source.";

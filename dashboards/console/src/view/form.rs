@@ -48,6 +48,12 @@ pub enum Field {
         note: String,
         is_required: bool,
     },
+    /// Check boxes that are all checked at first.
+    Selection {
+        name: &'static str,
+        label: &'static str,
+        options: Vec<String>,
+    },
     /// Each option is a value and its text.
     Choice {
         name: &'static str,

@@ -24,6 +24,7 @@ pub struct Chrome {
     pub user: String,
     pub logout: Option<Html>,
     pub now_ms: i64,
+    pub has_tables: bool,
 }
 
 #[derive(Template, Default)]
@@ -35,6 +36,8 @@ pub struct Page {
     section: Section,
     trail: Vec<Link>,
     tabs: Vec<Link>,
+    /// Folded unless one of them is the current tab.
+    more_tabs: Vec<Link>,
     /// The address of the current tab.
     tab: String,
     parts: Vec<Html>,
@@ -73,6 +76,14 @@ impl Page {
         Page { tabs, tab: current.into(), ..self }
     }
 
+    pub fn more_tabs(self, more_tabs: Vec<Link>) -> Page {
+        Page { more_tabs, ..self }
+    }
+
+    fn is_in_more_tabs(&self) -> bool {
+        self.more_tabs.iter().any(|link| link.href == self.tab)
+    }
+
     pub fn live(self) -> Page {
         self.refreshed(2_000)
     }
@@ -99,7 +110,8 @@ impl Page {
         (status, axum::response::Html(Html::from(Page { chrome, ..self }).0)).into_response()
     }
 
-    fn navigation(&self) -> [(&'static str, &'static str, bool); 5] {
+    fn navigation(&self) -> Vec<(&'static str, &'static str, bool)> {
+        let has_tables = self.chrome.as_ref().is_some_and(|chrome| chrome.has_tables);
         [
             ("Estate", paths::ESTATE, Section::Estate),
             ("Tables", paths::TABLES, Section::Tables),
@@ -107,7 +119,10 @@ impl Page {
             ("History", paths::HISTORY, Section::History),
             ("Evidence", paths::EVIDENCE, Section::Evidence),
         ]
+        .into_iter()
+        .filter(|(.., section)| has_tables || *section != Section::Tables)
         .map(|(text, href, section)| (text, href, section == self.section))
+        .collect()
     }
 
     fn asset(&self, name: &str) -> String {

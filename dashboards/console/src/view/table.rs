@@ -14,6 +14,7 @@ pub struct Cell {
     class: &'static str,
     note: Option<Html>,
     fix: Option<Html>,
+    has_long_note: bool,
 }
 
 impl Cell {
@@ -47,12 +48,25 @@ impl Cell {
 
     pub fn note(self, note: impl Into<String>) -> Cell {
         let note: String = note.into();
-        Cell { note: (!note.is_empty()).then(|| Prose(note).into()), ..self }
+        let has_long_note = self.has_long_note || has_long_word(&note);
+        Cell { has_long_note, note: (!note.is_empty()).then(|| Prose(note).into()), ..self }
     }
 
     pub fn fix(self, fix: &str) -> Cell {
-        Cell { fix: (!fix.is_empty()).then(|| Prose(fix.to_owned()).into()), ..self }
+        let has_long_note = self.has_long_note || has_long_word(fix);
+        Cell { has_long_note, fix: (!fix.is_empty()).then(|| Prose(fix.to_owned()).into()), ..self }
     }
+
+    /// A column is as wide as its longest word, unless that is a name which would make the table too wide.
+    fn may_break_words(&self) -> bool {
+        self.has_long_note || has_long_word(&self.text)
+    }
+}
+
+/// Browsers break a line after a hyphen.
+fn has_long_word(text: &str) -> bool {
+    const WORD_CHARS_MAX: usize = 16;
+    text.split([' ', '-']).any(|word| word.chars().count() > WORD_CHARS_MAX)
 }
 
 impl From<String> for Cell {

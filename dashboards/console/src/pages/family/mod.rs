@@ -24,11 +24,13 @@ const ALARMS_MAX: usize = 10;
 /// The last segment of the address, the title, and the content.
 type Tab = (&'static str, &'static str, fn(&Visit, &Family) -> Vec<Html>);
 
+/// The others are folded.
+const SHOWN_TABS: usize = 3;
 const TABS: [Tab; 10] = [
     ("", "Overview", overview::parts),
     ("groups", "Groups", tables::groups),
-    ("producers", "Producers", owners::producers),
     ("topics", "Topics", tables::topics),
+    ("producers", "Producers", owners::producers),
     ("gates", "Gates", gates::parts),
     ("differences", "Differences", differences::parts),
     ("offsets", "Offsets", offsets::parts),
@@ -48,8 +50,10 @@ pub async fn tab(visit: Visit, Path((name, tab)): Path<(String, String)>) -> Res
     let Some(family) = Family::load(visit.service(), &name) else { return not_linked(&visit, &name) };
     let path =
         |segment: &str| if segment.is_empty() { paths::family(&name) } else { paths::tab(&name, segment) };
-    let mut tabs: Vec<Link> =
-        TABS.iter().map(|(segment, title, _)| Link::new(*title, path(segment))).collect();
+    let is_offered = |segment: &str| segment != "scorecard" || segment == tab || family.plan.has_scorecard();
+    let offered = TABS.iter().filter(|(segment, ..)| is_offered(segment));
+    let mut tabs = Vec::from_iter(offered.map(|(segment, title, _)| Link::new(*title, path(segment))));
+    let more_tabs = tabs.split_off(SHOWN_TABS);
     tabs.push(Link::new("Evidence", paths::evidence(&name)));
     let (plan, reason) = (&family.plan, &family.status.link.reason);
     let reason = if reason.is_empty() { String::new() } else { format!(" · {reason}") };
@@ -60,6 +64,7 @@ pub async fn tab(visit: Visit, Path((name, tab)): Path<(String, String)>) -> Res
             .badge(family.stage())
             .subtitle(format!("{} → {}{reason}", plan.source, plan.target))
             .tabs(tabs, path(&tab))
+            .more_tabs(more_tabs)
             .maybe(alarm_notices(&visit, &family))
             .maybe(cautions(&family))
             .maybe(parts(&visit, &family)),

@@ -3,14 +3,14 @@
 use towpath_plans::Side;
 use towpath_plans::transition::{GroupState, Route};
 
-use super::steps::{self, button};
+use super::steps::{self, NextSteps, button};
 use crate::command::{Command, Verb};
 use crate::family::Family;
 use crate::pages::{freshness, history, owners};
 use crate::paths;
 use crate::trends::Sample;
 use crate::view::{
-    Card, Cell, Chart, ClusterSide, Columns, Facts, Html, Sides, Tone, count, counted, duration, size,
+    Card, Cell, Chart, ClusterSide, Columns, Facts, Form, Html, Sides, Tone, count, counted, duration, size,
 };
 use crate::visit::Visit;
 
@@ -19,14 +19,15 @@ const GROUPS_MAX: usize = 11;
 const OPERATIONS_PER_PAGE: usize = 5;
 
 pub fn parts(visit: &Visit, family: &Family) -> Vec<Html> {
-    let mut parts = vec![steps::card(visit, family).into()];
+    let NextSteps { card, alternatives } = steps::next_steps(visit, family);
+    let mut parts = vec![card.into()];
     parts.extend(owners::card(visit, family).map(Html::from));
     parts.push(Card::new("Where the clients are").with(sides(family)).into());
     if !family.has_ended() {
         parts.extend([
             tiles(visit, family).into(),
             charts(visit, family).into(),
-            commands(visit, family).into(),
+            commands(visit, family, alternatives).into(),
         ]);
     }
     let mut operations = visit.service().history().list();
@@ -43,11 +44,15 @@ fn tiles(visit: &Visit, family: &Family) -> Facts {
     } else {
         String::new()
     };
-    Facts::tiles()
+    let tiles = Facts::tiles()
         .with("Mirror lag", family.lag().note(note))
         .with("Diff", family.diff())
-        .with("Rollback window", family.rollback_window(&status.groups))
-        .with("Scorecard", family.scorecard(visit.service()))
+        .with("Rollback window", family.rollback_window(&status.groups));
+    if family.plan.has_scorecard() {
+        tiles.with("Scorecard", family.scorecard(visit.service()))
+    } else {
+        tiles
+    }
 }
 
 fn sides(family: &Family) -> Sides {
@@ -134,7 +139,8 @@ fn charts(visit: &Visit, family: &Family) -> Columns {
     ])
 }
 
-fn commands(visit: &Visit, family: &Family) -> Card {
+/// `alternatives` to the next action come first.
+fn commands(visit: &Visit, family: &Family, alternatives: Vec<Form>) -> Card {
     let button = |verb: Verb, label| button(visit, family, verb, label);
     let on_target = family.status.groups.iter().any(|group| group.record.state == GroupState::OnTarget);
     let (have_producers_moved, is_paused) = (family.producers() == Side::Target, family.is("paused"));
@@ -178,5 +184,9 @@ fn commands(visit: &Visit, family: &Family) -> Card {
     }
     // The next step does not lead here while the diff has differences, which the command can accept.
     buttons.extend(have_producers_moved.then(|| button(Verb::Complete, "Complete the family")));
-    Card::new("Other commands").note("Each button begins with a dry run.").with(Columns::of(buttons))
+    Card::new("Other commands")
+        .folded()
+        .note("Each button begins with a dry run.")
+        .maybe(alternatives)
+        .with(Columns::of(buttons))
 }

@@ -1,4 +1,4 @@
-//! The migration of a family as steps, with the button for the next one.
+//! The migration of a family as steps, with one button for the next action.
 
 use towpath_api::GroupStatus;
 use towpath_plans::gates::Verdict;
@@ -21,7 +21,18 @@ struct Stage {
     next: (Verb, &'static str, &'static str),
 }
 
-pub fn card(visit: &Visit, family: &Family) -> Card {
+pub struct NextSteps {
+    pub card: Card,
+    /// Other ways to continue, which the page folds away.
+    pub alternatives: Vec<Form>,
+}
+
+pub fn next_steps(visit: &Visit, family: &Family) -> NextSteps {
+    let mut alternatives = Vec::new();
+    NextSteps { card: card(visit, family, &mut alternatives), alternatives }
+}
+
+fn card(visit: &Visit, family: &Family, alternatives: &mut Vec<Form>) -> Card {
     let stages = stages(visit, family);
     let current = stages.iter().position(|stage| !stage.is_done).filter(|_| !family.has_ended());
     let steps = stages.iter().enumerate().map(|(index, stage)| {
@@ -65,18 +76,18 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
     } else {
         (verb, label, advice)
     };
-    let migrate = migration::buttons(visit, family);
+    let migrate = migration::button(visit, family);
+    alternatives.extend(migration::limited_start(visit, family));
     // The waits above name the topics that are still written on the source.
     if verb == Verb::CutoverProducers && family.status.source_writer().is_some() {
         return card.maybe(migrate);
     }
     if verb == Verb::Complete && !family.is_ready_to_complete {
         let measure = visit.button("Check the scorecard", &Command::new(Verb::Scorecard, family.name()));
+        alternatives.extend(migrate);
         return card
             .with(Lead("Next: the scorecard must pass before the rollback window ends.".into()))
-            .with(measure.style(Style::Primary))
-            .with(button(visit, family, verb, "Review the completion"))
-            .maybe(migrate);
+            .with(measure.style(Style::Primary));
     }
     let next = match family.status.groups.iter().find(|group| moves_alone(family, group) && !has_moved(group))
     {
@@ -92,12 +103,15 @@ pub fn card(visit: &Visit, family: &Family) -> Card {
         _ => button(visit, family, verb, label),
     };
     match migrate {
-        Some(migrate) if verb != Verb::Resume => card
-            .with(Lead("A migration moves each application when its owners have redeployed it.".into()))
-            .with(migrate)
-            .with(Lead(format!("Or take one step yourself: {advice}")))
-            .with(next),
-        migrate => card.with(Lead(format!("Next: {advice}"))).with(next.style(Style::Primary)).maybe(migrate),
+        Some(migrate) if verb != Verb::Resume && family.status.diff.differences == 0 => {
+            alternatives.push(next);
+            card.with(Lead("A migration moves each application when its owners have redeployed it.".into()))
+                .with(migrate)
+        }
+        migrate => {
+            alternatives.extend(migrate.map(|form| form.style(Style::Ordinary)));
+            card.with(Lead(format!("Next: {advice}"))).with(next.style(Style::Primary))
+        }
     }
 }
 
@@ -147,19 +161,25 @@ fn stages(visit: &Visit, family: &Family) -> Vec<Stage> {
             next: (Verb::Diff, "Compare both sides", "let the mirror catch up, and compare the records."),
         });
     }
-    stages.push(Stage {
-        name: "Move the groups",
-        note: format!("{} of {} on {}", count(moved), count(groups.len()), plan.target),
-        is_done: moved == groups.len(),
-        next: (
-            Verb::Cutover,
-            "Cut over the groups",
-            "cut over the groups whose consumers wait on the target. A dry run comes first.",
-        ),
-    });
+    if !groups.is_empty() {
+        stages.push(Stage {
+            name: "Move the groups",
+            note: format!("{} of {} on {}", count(moved), count(groups.len()), plan.target),
+            is_done: moved == groups.len(),
+            next: (
+                Verb::Cutover,
+                "Cut over the groups",
+                "cut over the groups whose consumers wait on the target. A dry run comes first.",
+            ),
+        });
+    }
     if family.has_topics() {
         stages.push(Stage {
-            name: "Move the producers",
+            name: if groups.len() < status.groups.len() {
+                "Move the producers and their groups"
+            } else {
+                "Move the producers"
+            },
             note: if status.source_writer().is_some() {
                 format!("still writing to {}", plan.source)
             } else {
