@@ -71,8 +71,9 @@ pub struct Clusters {
     folder: TempDir,
     source_address: String,
     source: Client,
-    /// The embedded stand-in; `None` with `--legacy`.
+    /// The embedded stand-in; `None` with `--legacy`, and after [`Clusters::lose_source`].
     stand_in: Option<Broker>,
+    is_legacy: bool,
     target: Option<Broker>,
     /// With `--brokers`, instead of `target`.
     pub processes: Option<BrokerProcesses>,
@@ -123,7 +124,18 @@ impl Clusters {
             let processes = BrokerProcesses::start(brokers, config, folder.path(), env).await?;
             (processes.bootstrap.clone(), None, Some(processes))
         };
-        Ok(Clusters { folder, source_address, source, stand_in, target, processes, target_address, logins })
+        let is_legacy = stand_in.is_none();
+        Ok(Clusters {
+            folder,
+            source_address,
+            source,
+            stand_in,
+            is_legacy,
+            target,
+            processes,
+            target_address,
+            logins,
+        })
     }
 
     /// `bootstrap.servers` of a side.
@@ -183,7 +195,14 @@ impl Clusters {
 
     /// Whether the source is a Kafka that the demo did not start.
     pub fn is_legacy(&self) -> bool {
-        self.stand_in.is_none()
+        self.is_legacy
+    }
+
+    /// Stops the embedded source for good.
+    pub async fn lose_source(&mut self) {
+        if let Some(broker) = self.stand_in.take() {
+            broker.stop().await;
+        }
     }
 
     /// Id of the source cluster.

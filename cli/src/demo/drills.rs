@@ -11,9 +11,9 @@ use super::clusters::{GROUPS, TOPICS, VIEWS};
 use super::consume::Member;
 use super::features::BUILDER;
 use super::ledger::Side;
-use super::linking_service::{FAMILY, LinkingService};
+use super::linking_service::FAMILY;
 use super::report::{KilledBroker, ProgressLog};
-use super::scenario::at_work;
+use super::scenario::{at_work, linking_service as service};
 use super::stage::{Stage, until};
 use crate::service::asked;
 use crate::show::{count, counted};
@@ -25,10 +25,6 @@ const REPLAY_BYTES_PER_S: u64 = 3_000_000;
 
 fn drill(kind: DrillKind) -> DrillBody {
     DrillBody::new(kind, asked("the demo", false))
-}
-
-fn service(stage: &Stage) -> Result<&LinkingService> {
-    stage.linking_service.as_ref().context("the linking service is not running")
 }
 
 /// Runs while all groups are on the target, and the feature builders on the source are held.

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use towpath_api::{CommandBody, FamilyStatus, LinkBody, OperationState, OperationView, Outcome, exit};
+use towpath_api::{
+    CommandBody, FamilyStatus, LinkBody, MigrateBody, OperationState, OperationView, Outcome, exit,
+};
 use towpath_env::{Env, Problem};
 use towpath_linker::http::Api as ServiceApi;
 use towpath_linker::service::Service;
@@ -19,7 +21,8 @@ use towpath_linker::worker;
 use towpath_linker_base::config::{ServiceConfig, WorkerConfig};
 use towpath_linker_mirror::workers::WorkerSpec;
 use towpath_plans::Plan;
-use towpath_plans::evidence::{self, PublicKey, Signer};
+use towpath_plans::evidence::{self, Body, Line, PauseKind, PublicKey, Signer};
+use towpath_plans::migration::Until;
 use towpath_plans::model::format_size;
 use towpath_plans::readiness::Scorecard;
 
@@ -37,15 +40,13 @@ pub const FAMILY: &str = "product-views";
 const REGION: &str = "local";
 /// The plan's file, in the demo's folder.
 const PLAN_FILE: &str = "product-views.yaml";
-/// How long one verb may take.
-const VERB_MAX: Duration = Duration::from_secs(60);
+/// How long one command may take. `migrate` waits for a minute without direct writes.
+const VERB_MAX: Duration = Duration::from_secs(150);
 /// How long requests under way may take to be answered at the end.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 /// A legacy Kafka's `group.initial.rebalance.delay.ms` (3 s by default) is part of a pause, twice when an
 /// evicted consumer comes back before the fence stands.
 const PAUSE_MAX: &str = "15s";
-/// A mirror with at most this lag has caught up.
-const CAUGHT_UP_MS: i64 = 1_000;
 
 /// A verb that moves a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::IntoStaticStr)]
@@ -169,12 +170,36 @@ impl LinkingService {
         sentences.collect()
     }
 
-    /// `towpath link`.
+    /// `towpath migrate PLAN --until STAGE`.
     ///
     /// # Errors
-    /// The plan is refused, or the link does not start.
-    pub async fn link(&self) -> Result<()> {
-        self.link_plan(PLAN_FILE, self.plan.clone()).await
+    /// The plan is rejected, or the stage is not reached in time.
+    pub async fn migrate(&self, stage: Until) -> Result<()> {
+        if self.service.family(FAMILY).is_err() {
+            self.link_plan(PLAN_FILE, self.plan.clone()).await?;
+        }
+        let body =
+            MigrateBody { request: asked("the demo", false), until: Some(stage), ..MigrateBody::default() };
+        let Err(error) = self.run("migrate", &of_family(FAMILY, "migrate"), &body).await else {
+            return Ok(());
+        };
+        let waits = self.status().await?.next.into_iter().flat_map(|next| next.waiting_for);
+        bail!("{error}{}", String::from_iter(waits.map(|wait| format!("; {wait}"))))
+    }
+
+    /// The latest pause that the evidence has for this group, or else for the producers.
+    pub async fn recorded_pause_ms(&self, name: Option<&str>) -> Result<Option<u64>> {
+        let bundle = self.api.text(&of_family(FAMILY, "evidence/bundle")).await?;
+        let mut entries = bundle.lines().rev().filter_map(|line| Line::parse(line).ok()?.entry().ok());
+        Ok(entries.find_map(|entry| match entry.body {
+            Body::PauseMeasured { group, kind: PauseKind::Possible, pause_ms, .. }
+                if Some(&*group) == name =>
+            {
+                Some(pause_ms)
+            }
+            Body::ProducersChanged { pause_ms, .. } if name.is_none() => pause_ms,
+            _ => None,
+        }))
     }
 
     /// `towpath link` of another plan.
@@ -193,23 +218,6 @@ impl LinkingService {
     ) -> Result<Option<Outcome>> {
         let begun: OperationView = self.api.post(path, body).await?;
         self.done(verb, &begun.id).await
-    }
-
-    /// Records that are mirrored, once every partition has caught up.
-    ///
-    /// # Errors
-    /// The service does not answer, or a partition has halted.
-    pub async fn caught_up(&self) -> Result<Option<u64>> {
-        let status = self.status().await?;
-        let partitions: Vec<_> = status.topics.iter().flat_map(|topic| &topic.partitions).collect();
-        if let Some(halt) = partitions.iter().find_map(|partition| partition.halted.as_ref()) {
-            bail!("the mirror has halted: {}", halt.reason);
-        }
-        let expected: i32 = TOPICS.iter().map(|topic| topic.partitions).sum();
-        let close = |lag_ms: Option<i64>| lag_ms.is_some_and(|ms| ms <= CAUGHT_UP_MS);
-        let all_close = partitions.iter().all(|partition| close(partition.lag_ms));
-        let held = partitions.iter().map(|it| (it.target_log_end - it.target_log_start).unsigned_abs()).sum();
-        Ok((partitions.len() as i32 == expected && all_close).then_some(held))
     }
 
     /// `towpath diff`: through what the source holds now.
@@ -231,7 +239,7 @@ impl LinkingService {
     /// # Errors
     /// The service does not answer.
     pub async fn held(&self, family: &str, group: &str) -> Result<usize> {
-        let status: FamilyStatus = self.api.get(&of_family(family, "status"), &[]).await?;
+        let status = self.status_of(family).await?;
         let seen = status.groups.iter().find(|seen| seen.record.group == group);
         Ok(seen.map_or(0, |seen| seen.held_members as usize))
     }
@@ -345,8 +353,12 @@ impl LinkingService {
         let _ = tokio::time::timeout(DRAIN_MAX, self.served).await;
     }
 
-    async fn status(&self) -> Result<FamilyStatus> {
-        Ok(self.api.get(&of_family(FAMILY, "status"), &[]).await?)
+    pub async fn status(&self) -> Result<FamilyStatus> {
+        self.status_of(FAMILY).await
+    }
+
+    pub async fn status_of(&self, family: &str) -> Result<FamilyStatus> {
+        Ok(self.api.get(&of_family(family, "status"), &[]).await?)
     }
 
     async fn post(&self, verb: &str, body: &CommandBody) -> Result<OperationView> {

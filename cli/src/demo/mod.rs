@@ -10,6 +10,7 @@
 //! - [`linking_service`]: the linking service, driven through its files and HTTP API.
 //! - [`scenario`]: the steps of the demo, run on what [`stage`] holds. [`report`]: what is printed.
 //! - [`exactly_once`]: a second family with a transactional application.
+//! - [`failover`]: a third family, which loses its source.
 //! - [`table`]: the carts as an Iceberg table.
 //! - [`estate`]: the demo with `--console`.
 
@@ -20,6 +21,7 @@ mod discover;
 mod drills;
 mod estate;
 mod exactly_once;
+mod failover;
 mod features;
 mod ledger;
 mod linking_service;
@@ -44,6 +46,12 @@ use stage::Stage;
 
 use crate::failure::ExitResult;
 use crate::output::Output;
+
+const NEXT_STEP: &str = "\
+To begin your own migration, scan the source; that changes nothing. Without --target-bootstrap, the
+target is a new bundled broker.
+
+towpath discover --bootstrap SOURCE:9092 --target-bootstrap TARGET:9092 --plans plans";
 
 /// Arguments of `towpath demo`.
 #[derive(Args)]
@@ -107,10 +115,16 @@ pub fn run(arguments: &Arguments, output: &Output) -> ExitResult {
         report.table(),
         report.seconds
     );
-    let query = report.iceberg.iter().map(|table| {
-format!("\n\nThe demo keeps only its table. Paste this into DuckDB:\n\n  INSTALL iceberg; LOAD iceberg;\n  {}", table.query)
-});
-    let text = text + &String::from_iter(query);
+    let mut parts = vec![text];
+    if let Some(table) = &report.iceberg {
+        let load = "INSTALL iceberg; LOAD iceberg;";
+        parts.push(format!(
+            "The demo keeps only its table. Paste this into DuckDB:\n\n  {load}\n  {}",
+            table.query
+        ));
+    }
+    parts.push(NEXT_STEP.to_owned());
+    let text = parts.join("\n\n");
     output.result(&text, &report)?;
     Ok(if failures.is_empty() { exit::DONE } else { exit::FAILED })
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use towpath_plans::migration::Until;
 
 use super::clusters::{CARTS, GROUPS, Group, RANKER, TOPICS};
 use super::consume::{Member, MemberState};
@@ -14,7 +15,7 @@ use super::produce::Production;
 use super::report::{DemoReport, MoveReport, ProducersReport, ProgressLog};
 use super::stage::{Stage, until};
 use super::table::{self, TABLE};
-use super::{discover, drills, exactly_once};
+use super::{discover, drills, exactly_once, failover};
 use crate::show::count;
 
 /// How many members each group has, on either side.
@@ -40,16 +41,18 @@ pub async fn run(
     progress.part("Discover");
     progress.step(&discover::family(&stage.clusters, &stage.env).await?);
     link(stage, progress, workers).await?;
-    let mut moves = rolling_redeploy(stage, progress, RANKER).await?;
-    moves.extend(there_back_and_there(stage, progress, BUILDER).await?);
+    redeploy(stage, progress).await?;
+    let mut moves = migrate_groups(stage, progress).await?;
+    moves.extend(roll_back_and_repeat(stage, progress).await?);
+    moves.sort_by_key(|moved| (moved.group, moved.number));
     drills::run(stage, progress, MEMBERS[BUILDER]).await?;
+    // A real source cannot be stopped, or forget a transactional ID. The demo's users have permissions for one family.
+    let has_other_families = legacy.is_none() && !stage.clusters.is_secure();
     let application = async {
-        // A transactional ID cannot be deleted from a real cluster, and the demo's users have permissions for
-        // one family.
-        if legacy.is_some() || stage.clusters.is_secure() {
-            Ok(Vec::new())
-        } else {
+        if has_other_families {
             Box::pin(exactly_once::run(stage, linking_service(stage)?)).await
+        } else {
+            Ok(Vec::new())
         }
     };
     let (producers, steps) = tokio::try_join!(producers_move(stage, progress), application)?;
@@ -58,7 +61,11 @@ pub async fn run(
         steps.iter().for_each(|step| progress.step(step));
     }
     let killed_broker = drills::kill_broker(stage, progress).await?;
-    Ok(DemoReport { killed_broker, ..check_totals(stage, progress, moves, producers, legacy).await? })
+    let report = check_totals(stage, progress, moves, producers, legacy).await?;
+    if has_other_families {
+        Box::pin(failover::run(stage, progress)).await?;
+    }
+    Ok(DemoReport { killed_broker, seconds: progress.seconds(), ..report })
 }
 
 /// Topics, producers, and both groups at work on the source.
@@ -115,17 +122,10 @@ async fn link(stage: &mut Stage, progress: &ProgressLog, workers: u8) -> Result<
         linking_service.start_workers(workers, &stage.clusters).await?;
         progress.step(&format!("towpath worker: {workers} connected"));
     }
-    linking_service.link().await?;
-    progress.step(&format!("towpath link: family {FAMILY}"));
-    let records = until("the mirror catches up", PART_MAX, async || {
-        producing(stage)?;
-        linking_service.caught_up().await
-    })
-    .await?;
-    progress.step(&format!("caught up: {} records mirrored at the same offsets", count(records)));
-    let diff = linking_service.diff().await?;
+    linking_service.migrate(Until::Linked).await?;
+    let diff = linking_service.status().await?.diff;
     progress.step(&format!(
-        "towpath diff: {} records compared, {} differences",
+        "towpath migrate {FAMILY} --until linked: {} records compared, {} differences",
         count(diff.records),
         count(diff.differences)
     ));
@@ -134,88 +134,105 @@ async fn link(stage: &mut Stage, progress: &ProgressLog, workers: u8) -> Result<
     Ok(())
 }
 
-/// The owner replaces one instance at a time. The moves then change only which cluster coordinates the group.
-async fn rolling_redeploy(stage: &mut Stage, progress: &ProgressLog, group: usize) -> Result<Vec<Moved>> {
-    let (name, members) = (GROUPS[group].name, MEMBERS[group]);
-    progress.part(&format!("Move {name}, whose owner only changes bootstrap.servers"));
-    stage.ledger.lock().redeploy_begins(group);
-    for number in 0..members {
-        stage.stop_members(group, Side::Source, 1).await;
-        stage.start_members(group, Side::Target, number..number + 1)?;
-        at_work(stage, group, Side::Target, number + 1).await?;
-        progress.step(&format!(
-            "rolling redeploy: {} of {members} instances consume through the target",
-            number + 1
-        ));
-    }
-    let received = || stage.members(group, Side::Target).map(Member::received);
-    let mut moves = Vec::new();
-    for kind in [MoveKind::Cutover, MoveKind::Rollback, MoveKind::Cutover] {
-        moves.push(moved(stage, progress, group, kind).await?);
-        let before: Vec<u64> = received().collect();
-        until(format!("every member of {name} continues after the {kind}"), PART_MAX, async || {
-            Ok(received().zip(&before).all(|(now, before)| now > *before).then_some(()))
-        })
-        .await?;
-        stage.env.sleep(WORK).await;
-        stage.ledger.lock().move_ends(group);
-    }
-    Ok(moves)
-}
-
-/// The group's consumers run on both sides from here on; the moves decide which of them read.
-async fn there_back_and_there(stage: &mut Stage, progress: &ProgressLog, group: usize) -> Result<Vec<Moved>> {
-    let (name, members) = (GROUPS[group].name, MEMBERS[group]);
-    progress.part(&format!("Move {name}, whose owner runs a second deployment"));
-    stage.start_members(group, Side::Target, 0..members)?;
-    let mut moves = Vec::new();
-    for verb in [MoveKind::Cutover, MoveKind::Rollback, MoveKind::Cutover] {
-        if verb == MoveKind::Cutover {
-            held(stage, progress, group, members).await?;
-        }
-        moves.push(moved(stage, progress, group, verb).await?);
-        at_work(stage, group, verb.to(), members).await?;
-        stage.env.sleep(WORK).await;
-    }
-    Ok(moves)
-}
-
-/// The producers' owners change one address, and notice nothing of what follows.
-async fn producers_move(stage: &Stage, progress: &ProgressLog) -> Result<Vec<ProducersReport>> {
-    progress.part("Move the producers");
-    let connection = stage.clusters.connection(Side::Target, SHOP)?;
+/// The owners change one address. The ranker's owner replaces one instance at a time, and the feature builder's runs a
+/// second deployment.
+async fn redeploy(stage: &mut Stage, progress: &ProgressLog) -> Result<()> {
+    progress.part("The owners change bootstrap.servers");
     let production = stage.production.as_ref().context("the producers are not running")?;
-    production.connect_to(connection);
+    production.connect_to(stage.clusters.connection(Side::Target, SHOP)?);
     until("the producers connect to the target", PART_MAX, async || {
         producing(stage)?;
         Ok(production.is_connected().then_some(()))
     })
     .await?;
     progress.step("the producers now connect to the target, which forwards their requests to the source");
+    let (name, members) = (GROUPS[RANKER].name, MEMBERS[RANKER]);
+    stage.ledger.lock().redeploy_begins(RANKER);
+    for number in 0..members {
+        stage.stop_members(RANKER, Side::Source, 1).await;
+        stage.start_members(RANKER, Side::Target, number..number + 1)?;
+        at_work(stage, RANKER, Side::Target, number + 1).await?;
+        progress.step(&format!("{} of {members} instances of {name} consume through the target", number + 1));
+    }
+    stage.start_members(BUILDER, Side::Target, 0..MEMBERS[BUILDER])?;
+    held(stage, progress, BUILDER, MEMBERS[BUILDER]).await
+}
+
+async fn migrate_groups(stage: &Stage, progress: &ProgressLog) -> Result<Vec<Moved>> {
+    progress.part("Move the groups");
+    (0..GROUPS.len()).for_each(|group| stage.ledger.lock().move_begins(group, Side::Target));
+    linking_service(stage)?.migrate(Until::Consumers).await?;
+    progress.step(&format!("towpath migrate {FAMILY} --until consumers: both groups are on the target"));
     let mut moves = Vec::new();
-    for verb in [MoveKind::Cutover, MoveKind::Rollback, MoveKind::Cutover] {
-        let pause_ms = linking_service(stage)?.move_producers(FAMILY, verb).await?;
-        let pause = pause_ms.map_or(String::new(), |ms| format!(", after a pause of {ms} ms"));
-        progress.step(&format!("towpath {verb} {FAMILY} --producers: done{pause}"));
-        moves.push(ProducersReport { verb: verb.to_string(), pause_ms });
-        stage.env.sleep(WORK).await;
-        producing(stage)?;
+    for (group, Group { name, .. }) in GROUPS.iter().enumerate() {
+        let service_pause_ms = linking_service(stage)?.recorded_pause_ms(Some(name)).await?;
+        moves.push(resumed(stage, group, MoveKind::Cutover, service_pause_ms).await?);
     }
     Ok(moves)
 }
 
-/// Runs a verb over a group to its end.
-async fn moved(stage: &Stage, progress: &ProgressLog, group: usize, verb: MoveKind) -> Result<Moved> {
-    stage.ledger.lock().move_begins(group, verb.to());
-    let name = GROUPS[group].name;
-    let id = linking_service(stage)?.begin(verb, name).await?;
-    let service_pause_ms = linking_service(stage)?.moved(verb, &id).await?;
+/// After a rollback, only a person repeats the cutover.
+async fn roll_back_and_repeat(stage: &Stage, progress: &ProgressLog) -> Result<Vec<Moved>> {
+    progress.part("Roll each group back, and cut it over again");
+    let (service, mut moves) = (linking_service(stage)?, Vec::new());
+    for (group, Group { name, .. }) in GROUPS.iter().enumerate() {
+        for verb in [MoveKind::Rollback, MoveKind::Cutover] {
+            if group == BUILDER && verb == MoveKind::Cutover {
+                held(stage, progress, group, MEMBERS[group]).await?;
+            }
+            stage.ledger.lock().move_begins(group, verb.to());
+            let service_pause_ms = service.moved(verb, &service.begin(verb, name).await?).await?;
+            progress.step(&format!("towpath {verb} {FAMILY} --group {name}: done"));
+            moves.push(resumed(stage, group, verb, service_pause_ms).await?);
+        }
+    }
+    Ok(moves)
+}
+
+/// The producers notice nothing of their moves.
+async fn producers_move(stage: &Stage, progress: &ProgressLog) -> Result<Vec<ProducersReport>> {
+    progress.part("Move the producers, once none has written directly to the source for a minute");
+    let (service, mut moves) = (linking_service(stage)?, Vec::new());
+    let mut report = async |command: String, verb: MoveKind, pause_ms: Option<u64>| {
+        let pause = pause_ms.map_or(String::new(), |ms| format!(", after a pause of {ms} ms"));
+        progress.step(&format!("towpath {command}: done{pause}"));
+        moves.push(ProducersReport { verb: verb.to_string(), pause_ms });
+        stage.env.sleep(WORK).await;
+        producing(stage)
+    };
+    service.migrate(Until::Producers).await?;
+    report(format!("migrate {FAMILY}"), MoveKind::Cutover, service.recorded_pause_ms(None).await?).await?;
+    for verb in [MoveKind::Rollback, MoveKind::Cutover] {
+        report(format!("{verb} {FAMILY} --producers"), verb, service.move_producers(FAMILY, verb).await?)
+            .await?;
+    }
+    Ok(moves)
+}
+
+/// Waits until every member works after the group's latest move.
+async fn resumed(
+    stage: &Stage,
+    group: usize,
+    verb: MoveKind,
+    service_pause_ms: Option<u64>,
+) -> Result<Moved> {
+    // The ranker's instances always connect to the target. Its moves change only which cluster coordinates them.
+    let side = if group == RANKER { Side::Target } else { verb.to() };
+    let received = || stage.members(group, side).map(Member::received);
+    let before: Vec<u64> = received().collect();
     let number = stage.ledger.lock().moves(group) - 1;
-    until(format!("{name} continues after the {verb}"), PART_MAX, async || {
-        Ok(stage.ledger.lock().pause(group, number).map(drop))
-    })
+    until(
+        format!("every member of {} continues after the {verb}", GROUPS[group].name),
+        PART_MAX,
+        async || {
+            producing(stage)?;
+            let all_receive = received().zip(&before).all(|(now, before)| now > *before);
+            Ok(stage.ledger.lock().pause(group, number).filter(|_| all_receive).map(drop))
+        },
+    )
     .await?;
-    progress.step(&format!("towpath {verb} {FAMILY} --group {name}: done"));
+    stage.env.sleep(WORK).await;
+    stage.ledger.lock().move_ends(group);
     Ok(Moved { group, number, verb, service_pause_ms })
 }
 
@@ -314,7 +331,6 @@ async fn check_totals(
     let ledger = stage.ledger.lock();
     report.moves = moves.iter().map(|moved| moved.report(&ledger)).collect();
     report.count((0..GROUPS.len()).map(|group| ledger.totals(group)).collect());
-    report.seconds = progress.seconds();
     Ok(report)
 }
 
@@ -353,6 +369,6 @@ fn producing(stage: &Stage) -> Result<()> {
     }
 }
 
-fn linking_service(stage: &Stage) -> Result<&LinkingService> {
+pub(super) fn linking_service(stage: &Stage) -> Result<&LinkingService> {
     stage.linking_service.as_ref().context("the linking service is not running")
 }
