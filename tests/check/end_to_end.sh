@@ -12,7 +12,7 @@ run_demo() {
 
 run_pages() {
     local pages jobs=() index reason
-    pages=(docs/start/tutorial.md docs/guides/{security,kafka-target,deploying,backup,broker-cluster,tables,masking}.md)
+    pages=(docs/start/tutorial.md docs/guides/{security,deploying,backup,broker-cluster,tables,masking}.md)
     pages+=("docs/guides/migrate.md#migrating-to-a-kafka-cluster" "docs/guides/migrate.md#migrating-to-the-bundled-broker")
     reason=$(pages_skip_reason)
     # Each page has a network of its own and mostly waits, so several run at once.

@@ -48,6 +48,10 @@ pub enum Tool {
     ReassignPartitions,
     /// `kafka-streams-application-reset`
     StreamsReset,
+    /// `kafka-storage`
+    Storage,
+    /// `kafka-server-start`
+    ServerStart,
     /// MirrorMaker 2, for comparisons
     MirrorMaker,
     /// A worker of Kafka Connect
@@ -55,7 +59,7 @@ pub enum Tool {
 }
 
 /// Each with the middle of its script's name in Kafka's distribution, as `kafka-topics.sh`.
-const SCRIPTS: [(&str, Tool); 13] = [
+const SCRIPTS: [(&str, Tool); 15] = [
     ("topics", Tool::Topics),
     ("configs", Tool::Configs),
     ("acls", Tool::Acls),
@@ -69,6 +73,8 @@ const SCRIPTS: [(&str, Tool); 13] = [
     ("leader-election", Tool::LeaderElection),
     ("reassign-partitions", Tool::ReassignPartitions),
     ("streams-application-reset", Tool::StreamsReset),
+    ("storage", Tool::Storage),
+    ("server-start", Tool::ServerStart),
 ];
 
 impl Tool {
@@ -103,6 +109,8 @@ impl Tool {
             Tool::ReassignPartitions => "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
             Tool::StreamsReset if before_3 => "kafka.tools.StreamsResetter",
             Tool::StreamsReset => "org.apache.kafka.tools.StreamsResetter",
+            Tool::Storage => "kafka.tools.StorageTool",
+            Tool::ServerStart => "kafka.Kafka",
             Tool::MirrorMaker => "org.apache.kafka.connect.mirror.MirrorMaker",
             Tool::ConnectDistributed => "org.apache.kafka.connect.cli.ConnectDistributed",
         }
