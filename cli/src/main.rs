@@ -500,7 +500,7 @@ mod tests {
         let rows = help.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
         let names = rows.map(|(first, rest)| if first.ends_with(':') { rest.trim() } else { first });
         let mut listed: Vec<&str> = names.flat_map(|names| names.split(", ")).collect();
-        assert_eq!(listed[..4], ["discover", "migrate", "complete", "evidence"]);
+        assert_eq!(listed[..5], ["discover", "serve", "migrate", "complete", "evidence"]);
         let command = Arguments::command();
         let mut all: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
         listed.sort_unstable();

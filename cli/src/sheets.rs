@@ -102,15 +102,23 @@ pub struct MigrationSheets {
     written: BTreeMap<String, String>,
     /// The groups whose failed write has been reported.
     failing: BTreeSet<String>,
+    is_outdated: bool,
 }
 
 impl MigrationSheets {
     pub async fn save(&mut self, api: &Api, family: &str) -> Saved {
         // The command reports an unreachable service itself.
-        if let Ok(recovery) = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await {
+        let recovery = api.get::<Recovery>(&of_family(family, "recovery"), &[]).await;
+        self.is_outdated = recovery.as_ref().is_err_and(|failure| failure.kind != "caller");
+        if let Ok(recovery) = recovery {
             self.latest = recovery.recovery_sheets;
         }
         self.write_changed(&Path::new(FOLDER).join(file_name(family)))
+    }
+
+    /// Whether the last save has fetched and written all sheets.
+    pub fn are_saved(&self) -> bool {
+        !self.is_outdated && self.failing.is_empty()
     }
 
     /// Reports each sheet once. The next call retries a failed write.

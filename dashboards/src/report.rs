@@ -345,6 +345,9 @@ pub struct Pause {
     /// Whether its start or its end was not observed.
     #[serde(default)]
     pub is_lower_bound: bool,
+    /// The longest that it can have been; absent if its start or its end is unknown.
+    #[serde(default)]
+    pub at_most: Option<Millis>,
     /// The plan's limit.
     pub limit: Millis,
     /// Whether it kept to it.

@@ -19,6 +19,7 @@ use crate::follow;
 use crate::output::{Output, note};
 use crate::received::ReceivedOperation;
 use crate::service::{Api, Asked, Talk, of_family};
+use crate::show::outcome::AFTER_COMPLETION;
 
 /// A producer counts as running for this long after a write.
 const ACTIVE_MS: i64 = 10_000;
@@ -108,6 +109,9 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let mut batch_size = 1;
     let mut parts = Parts::new(OperationKind::Complete);
     let mut remaining = selected.as_slice();
+    if selected.len() > 1 && body.when_ready_ms.is_some() && !body.request.dry_run {
+        note("each family waits for the one before it; to complete ready families first, name them instead");
+    }
     // A completion cannot be undone, so the command does not continue after a surprise.
     while !remaining.is_empty() && !parts.is_detached() && (parts.are_done() || body.request.dry_run) {
         // Each completion surveys all topics and groups of the source, and those of a batch share the surveys.
@@ -132,6 +136,9 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     }
     for family in remaining {
         note(&format!("{family} was not completed, because the command stopped early"));
+    }
+    if parts.count() > 1 && parts.are_done() && !body.request.dry_run {
+        parts = parts.brief_if(true).then(AFTER_COMPLETION.to_owned());
     }
     parts.show(&output)
 }

@@ -179,7 +179,7 @@ pub async fn run(mut arguments: Arguments, output: Output) -> ExitResult {
     let target_login = direct_login(Side::Target, target_properties, arguments.target_bootstrap.as_deref())?;
     // A target that has only a name is configured elsewhere.
     let has_setup = target_login.is_some() || arguments.target.is_none();
-    let configured = login.as_ref().zip(arguments.plans.as_deref()).filter(|_| has_setup);
+    let configured = if has_setup { login.as_ref().zip(arguments.plans.as_deref()) } else { None };
     let mut kept = None;
     if let Some((login, folder)) = configured {
         kept = KeptSetup::read(folder)?;

@@ -10,7 +10,7 @@ use towpath_env::Env;
 use towpath_plans::transition::MoveConclusion;
 
 use super::waits::{Row, WaitTable};
-use super::{AWAY_MAX, Left, lost};
+use super::{Left, lost};
 use crate::escape::escaped;
 use crate::failure::Failure;
 use crate::output::note;
@@ -19,6 +19,10 @@ use crate::service::Api;
 use crate::sheets::{self, MigrationSheets};
 use crate::waiting;
 
+/// A migration continues after a restart of the service or a takeover, so the command waits for those.
+const AWAY_MAX: Duration = Duration::from_secs(120);
+const RESPONSE_MAX: Duration = Duration::from_secs(20);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// A poll returns all operations and families, so it may occupy only this fraction of the time.
 const INTERVAL_PER_POLL_TIME: u32 = 10;
@@ -96,6 +100,9 @@ pub async fn migrations(
         () = waiting::saying(api, &[], say, poll_until_ended(api, &mut all, &mut table)) => {}
         interrupted = tokio::signal::ctrl_c() => interrupted?,
     }
+    // After Ctrl-C, a group may have moved since the last poll.
+    let last_save = save_sheets(api, &mut all, None, &table);
+    drop(tokio::time::timeout(RESPONSE_MAX, last_save).await);
     let left =
         |view: ReceivedOperation| Left { detached: view.state != OperationState::Ended, ..Left::ended(view) };
     Ok(all.into_iter().map(|one| (one.family, one.latest.map(left))).collect())
@@ -110,18 +117,20 @@ async fn poll_until_ended(api: &Api, all: &mut [Followed], table: &mut WaitTable
         match poll(api, all).await {
             Ok(()) => {
                 away_since = None;
-                // The operations decide the result, so a status that fails only leaves the table as it is.
-                if let Ok(status) = api.get_within(AWAY_MAX, &["v1", "status"], &[]).await {
-                    interval = interval.max((env.elapsed() - began) * INTERVAL_PER_POLL_TIME);
-                    show(all, &escaped::<ServiceStatus>(&status), table);
+                let status = api.get_within::<ServiceStatus>(RESPONSE_MAX, &["v1", "status"], &[]).await;
+                interval = interval.max((env.elapsed() - began) * INTERVAL_PER_POLL_TIME);
+                match status {
+                    Ok(status) => show(all, &escaped(&status), table),
+                    // The operations decide the result.
+                    Err(failure) => {
+                        table.show_problem(&format!("no current status: {}", failure.problem.message))
+                    }
                 }
-                save_sheets(api, all, round, table).await;
+                save_sheets(api, all, Some(round), table).await;
             }
             Err(failure) => {
-                if away_since.is_none() {
-                    table.printer()("the linking service does not respond; retrying");
-                }
-                if env.elapsed() > *away_since.get_or_insert(began) + AWAY_MAX {
+                table.show_problem("the linking service does not respond; retrying");
+                if env.elapsed() > *away_since.get_or_insert(env.elapsed()) + AWAY_MAX {
                     for one in all.iter_mut() {
                         if let Some(view) = one.running() {
                             one.latest = Err(lost(view, &failure));
@@ -133,7 +142,7 @@ async fn poll_until_ended(api: &Api, all: &mut [Followed], table: &mut WaitTable
         if all.iter().all(|one| one.running().is_none()) {
             return;
         }
-        env.sleep(interval.min(AWAY_MAX)).await;
+        env.sleep(interval.min(POLL_INTERVAL_MAX)).await;
     }
 }
 
@@ -152,17 +161,23 @@ async fn poll(api: &Api, all: &mut [Followed]) -> Result<(), Failure> {
 }
 
 async fn list(api: &Api, state: &str) -> Result<BTreeMap<String, ReceivedOperation>, Failure> {
-    let listed: Listed = api.get_within(AWAY_MAX, &["v1", "operations"], &[("state", state.into())]).await?;
+    let listed: Listed =
+        api.get_within(RESPONSE_MAX, &["v1", "operations"], &[("state", state.into())]).await?;
     Ok(listed.operations.into_iter().map(|view| (view.id.clone(), view)).collect())
 }
 
-async fn save_sheets(api: &Api, all: &mut [Followed], round: usize, table: &WaitTable) {
+/// `round` is `None` for the last save of the command.
+async fn save_sheets(api: &Api, all: &mut [Followed], round: Option<usize>, table: &WaitTable) {
     for (index, one) in all.iter_mut().enumerate() {
         let Ok(view) = &one.latest else { continue };
         let step_ms = view.ended_ms.or(view.steps.last().map(|step| step.at_ms));
-        let is_due = view.ended_ms.is_none() && (index + round).is_multiple_of(POLLS_PER_SAVE);
-        if std::mem::replace(&mut one.saved_step_ms, step_ms) != step_ms || is_due {
-            one.sheets.save(api, &one.family).await.unsaved.lines().for_each(table.printer());
+        let is_turn = round.is_none_or(|round| (index + round).is_multiple_of(POLLS_PER_SAVE));
+        if one.saved_step_ms == step_ms && (view.ended_ms.is_some() || !is_turn) {
+            continue;
+        }
+        one.sheets.save(api, &one.family).await.unsaved.lines().for_each(table.printer());
+        if one.sheets.are_saved() {
+            one.saved_step_ms = step_ms;
         }
     }
 }

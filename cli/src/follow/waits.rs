@@ -2,8 +2,8 @@
 //! line for each change.
 
 use std::collections::{BTreeMap, HashSet};
-use std::io::IsTerminal;
 
+use console::Term;
 use indicatif::{ProgressBar, ProgressStyle};
 use towpath_api::{FamilyStatus, Wait};
 use towpath_linker_base::text::{named, without_numbers};
@@ -11,12 +11,13 @@ use towpath_plans::discovery::printable;
 
 use crate::escape::for_terminal;
 use crate::output::note;
-use crate::show;
+use crate::show::{self, COLUMNS_MAX};
 
-/// With these limits, the table and its fixes fit one screen.
-const ROWS_MAX: usize = 16;
+const ROWS_MAX: usize = 40;
 const WAITS_MAX: usize = 2;
-const FIXES_MAX: usize = 5;
+const FIXES_MAX: usize = 4;
+/// A longer fix is printed only once, on a line of its own.
+const INLINE_FIX_MAX: usize = 100;
 
 pub(super) struct Row {
     family: String,
@@ -38,7 +39,8 @@ impl Row {
                 waits.push(Wait::new("an operator to check an alarm", alarm.headline(), &alarm.fix.text));
             }
         }
-        let step = if has_ended { "done" } else { next.map_or("start", |next| &next.action) };
+        let step =
+            if has_ended && waits.is_empty() { "done" } else { next.map_or("start", |next| &next.action) };
         Row { family: family.to_owned(), step: step.to_owned(), waits, has_ended }
     }
 
@@ -61,9 +63,28 @@ impl Row {
         sentences
     }
 
+    fn is_done(&self) -> bool {
+        self.has_ended && self.waits.is_empty()
+    }
+
     fn line(&self) -> String {
-        let waits = self.sentences().into_iter().map(|sentence| format!("; waiting for {sentence}"));
-        format!("{}: {}{}", self.family, self.step, String::from_iter(waits))
+        let mut line = format!("{}: {}", self.family, self.step);
+        for (index, sentence) in self.sentences().iter().enumerate() {
+            line += &format!("; waiting for {sentence}");
+            if let Some(wait) = self.shown_waits().get(index)
+                && (1..=INLINE_FIX_MAX).contains(&wait.fix.len())
+            {
+                line += &format!("; fix: {}", wait.fix);
+            }
+        }
+        line
+    }
+
+    /// What people must do. The reasons have counts and times, which change at each poll.
+    fn state(&self) -> String {
+        let waits =
+            self.shown_waits().iter().map(|wait| format!("\n{} {}", wait.who, without_numbers(&wait.fix)));
+        format!("{}{}", self.step, String::from_iter(waits))
     }
 }
 
@@ -71,13 +92,19 @@ pub(super) struct WaitTable {
     /// Hidden without a terminal. It is cleared when it is dropped.
     screen: ProgressBar,
     changes: Changes,
+    /// Why there are no current rows.
+    problem: Option<String>,
 }
 
 impl WaitTable {
     pub fn new() -> WaitTable {
         let style =
             ProgressStyle::with_template("{msg}").unwrap_or_else(|_| ProgressStyle::default_spinner());
-        WaitTable { screen: ProgressBar::no_length().with_style(style), changes: Changes::default() }
+        WaitTable {
+            screen: ProgressBar::no_length().with_style(style),
+            changes: Changes::default(),
+            problem: None,
+        }
     }
 
     /// Prints a line above the table.
@@ -87,21 +114,40 @@ impl WaitTable {
     }
 
     pub fn show(&mut self, rows: &[Row], now_ms: i64) {
-        if std::io::stderr().is_terminal() && !self.screen.is_hidden() {
-            self.screen.set_message(for_terminal(&table(rows), false));
-        } else {
-            self.changes.lines(rows, now_ms).iter().for_each(|line| note(line));
+        self.problem = None;
+        if self.screen.is_hidden() {
+            return self.changes.lines(rows, now_ms).iter().for_each(|line| note(line));
+        }
+        let (height, width) = Term::stderr().size();
+        self.screen.set_message(for_terminal(&fitted(rows, height.into(), width.into()), false));
+    }
+
+    /// Removes the outdated table.
+    pub fn show_problem(&mut self, problem: &str) {
+        if self.problem.as_deref() != Some(problem) {
+            self.screen.set_message("");
+            self.printer()(problem);
+            self.problem = Some(problem.to_owned());
         }
     }
 }
 
-fn table(rows: &[Row]) -> String {
-    let ended = rows.iter().filter(|row| row.has_ended).count();
-    let mut open = Vec::from_iter(rows.iter().filter(|row| !row.has_ended || !row.waits.is_empty()));
+/// The table with as many rows as fit, because the lines below the terminal's last one would be dropped.
+fn fitted(rows: &[Row], height: usize, width: usize) -> String {
+    let width = width.clamp(40, COLUMNS_MAX.into());
+    let fits =
+        |text: &String| text.lines().map(|line| line.len().div_ceil(width).max(1)).sum::<usize>() < height;
+    let mut tables = (2..=rows.len().min(ROWS_MAX)).rev().map(|rows_max| table(rows, rows_max, width));
+    tables.find(fits).unwrap_or_else(|| table(rows, 1, width))
+}
+
+fn table(rows: &[Row], rows_max: usize, width: usize) -> String {
+    let mut open = Vec::from_iter(rows.iter().filter(|row| !row.is_done()));
     open.sort_by_key(|row| row.has_ended);
     let mut lines = show::table(&["family", "next step", "waiting for"], false);
+    lines.set_width(width as u16);
     let mut fixes: Vec<(&str, Vec<&str>)> = Vec::new();
-    for row in open.iter().take(ROWS_MAX) {
+    for row in open.iter().take(rows_max) {
         lines.add_row([row.family.clone(), row.step.clone(), row.sentences().join("\n")]);
         for Wait { fix, .. } in row.shown_waits().iter().filter(|wait| !wait.fix.is_empty()) {
             match fixes.iter_mut().find(|(known, _)| known == fix) {
@@ -113,9 +159,9 @@ fn table(rows: &[Row]) -> String {
     }
     show::at_most(&mut lines, 0, 25);
     show::at_most(&mut lines, 1, 28);
-    let mut text = format!("\n{ended} of {} migrations have ended\n\n{lines}\n", rows.len());
-    if open.len() > ROWS_MAX {
-        text += &format!(" and {} more, which `towpath status` lists\n", open.len() - ROWS_MAX);
+    let mut text = format!("\nfamilies done: {} of {}\n\n{lines}\n", rows.len() - open.len(), rows.len());
+    if open.len() > rows_max {
+        text += &format!(" and {} more, which `towpath status` lists\n", open.len() - rows_max);
     }
     for (fix, families) in fixes.iter().take(FIXES_MAX) {
         text += &format!("\nfix for {}: {fix}", named(families));
@@ -140,16 +186,15 @@ impl Changes {
     fn lines(&mut self, rows: &[Row], now_ms: i64) -> Vec<String> {
         let mut lines = Vec::new();
         for row in rows {
-            let line = row.line();
-            let state = without_numbers(&line);
+            let state = row.state();
             let lasts = self.polled.insert(row.family.clone(), state.clone()).is_some_and(|it| it == state);
             if !(lasts || row.has_ended) || self.printed.get(&row.family) == Some(&state) {
                 continue;
             }
             self.printed.insert(row.family.clone(), state);
-            lines.push(format!("{}  {line}", show::clock(now_ms)));
+            lines.push(format!("{}  {}", show::clock(now_ms), row.line()));
             for Wait { fix, .. } in row.shown_waits() {
-                if !fix.is_empty() && self.fixes.insert(fix.clone()) {
+                if fix.len() > INLINE_FIX_MAX && self.fixes.insert(fix.clone()) {
                     lines.push(format!("  fix: {fix}"));
                 }
             }
@@ -176,14 +221,14 @@ mod tests {
             waiting("carts", 2),
             waiting("views", 3),
         ];
-        insta::assert_snapshot!(table(&rows));
+        insta::assert_snapshot!(fitted(&rows, 24, 100));
     }
 
     #[test]
     fn the_table_of_a_large_estate_fits_one_screen() {
         let rows = Vec::from_iter((0..2_000).map(|number| waiting(&format!("f{number}"), 2)));
-        let text = table(&rows);
-        assert!(text.lines().count() < 45 && text.contains("and 1984 more"), "{text}");
+        let text = fitted(&rows, 24, 80);
+        assert!(text.lines().count() < 24 && text.ends_with("more: redeploy now"), "{text}");
     }
 
     #[test]

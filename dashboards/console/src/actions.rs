@@ -14,7 +14,7 @@ use crate::batches;
 use crate::command::{Accepted, Command, Verb, options};
 use crate::pages::{link, review};
 use crate::paths;
-use crate::reviews::Review;
+use crate::reviews::{FORGOTTEN, Review};
 use crate::view::{Links, Notice, Page, Tone};
 use crate::visit::{Submission, Visit};
 
@@ -113,7 +113,7 @@ pub async fn begin_batch(Submission { visit, form }: Submission) -> Response {
     }
     let commands = batches::commands(&visit.console.estate.get(visit.service()), verb);
     if commands.is_empty() {
-        return blocked("No family is due for this command.");
+        return blocked("No family is due, or too many must move together. Use the CLI for those.");
     }
     Redirect::to(&paths::batch(&batches::check(visit, verb, commands))).into_response()
 }
@@ -144,8 +144,6 @@ pub async fn run_batch(Path(id): Path<String>, Submission { visit, form }: Submi
     batches::run(visit, batch, selected, form.get("reason").to_owned());
     Redirect::to(&paths::batch(&id)).into_response()
 }
-
-const FORGOTTEN: &str = "The service no longer has this dry run. Repeat it.";
 
 fn reviewed(visit: &Visit, id: &str) -> Option<(Review, OperationView)> {
     Some((visit.console.reviews.get(id)?, visit.service().operations().get(id)?.view()))

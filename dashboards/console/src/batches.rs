@@ -1,7 +1,7 @@
 //! `migrate` or `complete` of many families. Each family has its own dry run, [review](crate::reviews) and operation.
 //! A task sends the commands one after another, so a closed tab interrupts nothing.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -10,6 +10,7 @@ use towpath_api::{PlanText, Problem};
 use crate::command::{Command, Verb, options};
 use crate::estate::{Estate, Proposed};
 use crate::family::Family;
+use crate::reviews::FORGOTTEN;
 use crate::visit::Visit;
 
 /// Further families get the next batch.
@@ -38,7 +39,7 @@ impl Item {
         let Attempt::Begun(id) = &self.dry_run else { return Some("The dry run did not pass.".to_owned()) };
         match (visit.console.reviews.get(id), visit.service().operations().get(id)) {
             (Some(review), Some(dry_run)) => review.obstacle_to_run(visit, &dry_run.view()),
-            _ => Some("The service no longer has this dry run. Repeat it.".to_owned()),
+            _ => Some(FORGOTTEN.to_owned()),
         }
     }
 }
@@ -74,7 +75,9 @@ fn due_linked(estate: &Estate, verb: Verb) -> impl Iterator<Item = &Family> {
         let is_idle = family.status.next.as_ref().is_some_and(|next| next.operation.is_none());
         match verb {
             Verb::Migrate => family.is_current() && is_idle && family.next_stage.is_some(),
-            Verb::Complete => family.is_current() && family.next_stage.is_none(),
+            Verb::Complete => {
+                family.is_current() && family.next_stage.is_none() && family.is_ready_to_complete
+            }
             _ => false,
         }
     })
@@ -90,7 +93,13 @@ pub fn commands(estate: &Estate, verb: Verb) -> Vec<Command> {
     // A shared group is completed before the families whose topics it uses, and linked after them.
     linked.sort_by_key(|family| (family.plan.uses.is_empty(), family.name()));
     let mut proposed = Vec::from_iter(due_proposed(estate, verb));
-    proposed.sort_by_key(|proposed| !proposed.family().depends_on.is_empty());
+    // A shared group and the families that it uses belong to one batch.
+    let used = HashSet::<&String>::from_iter(proposed.iter().flat_map(|one| &one.family().depends_on));
+    let is_shared = |one: &Proposed| !one.family().depends_on.is_empty();
+    if linked.len() + proposed.len() > FAMILIES_MAX {
+        proposed.retain(|one| !is_shared(one) && !used.contains(&one.family().name));
+    }
+    proposed.sort_by_key(|one| is_shared(one));
     let with_plan = |one: &&Proposed| {
         let used = proposed.iter().filter(|other| one.family().depends_on.contains(&other.family().name));
         let beside =
@@ -132,19 +141,23 @@ pub fn run(visit: Visit, batch: Arc<Batch>, mut selected: Vec<usize>, reason: St
     selected.iter().for_each(|index| batch.items.lock()[*index].run = Some(Attempt::Queued));
     tokio::spawn(async move {
         // All plans are linked first, so that each family knows the shared groups that read its topics.
-        let mut linked = Vec::new();
-        for index in selected {
-            let link = items[index].command.link_plan(
-                &visit.console.gateway,
-                &visit.caller,
-                options(&reason, false),
-            );
-            match link.await {
-                Ok(()) => linked.push(index),
-                Err(problem) => batch.items.lock()[index].run = Some(Attempt::Rejected(problem)),
+        let Visit { console, caller, .. } = &visit;
+        for index in &selected {
+            if let Err(problem) =
+                items[*index].command.link_plan(&console.gateway, caller, options(&reason, false)).await
+            {
+                let message =
+                    format!("not started, because the link of {} has failed", items[*index].command.family);
+                let skipped = Problem { message, fix: None, ..problem.clone() };
+                let mut items = batch.items.lock();
+                selected
+                    .iter()
+                    .for_each(|other| items[*other].run = Some(Attempt::Rejected(skipped.clone())));
+                items[*index].run = Some(Attempt::Rejected(problem));
+                return;
             }
         }
-        for index in linked {
+        for index in selected {
             let command = Command::new(batch.verb, &items[index].command.family);
             let attempt = send(&visit, command, &reason, false).await;
             batch.items.lock()[index].run = Some(attempt.clone());

@@ -369,7 +369,7 @@ impl Command {
         }
     }
 
-    /// Links the command's plan, if it has one, and waits until the family runs.
+    /// Links the command's plan, if it has one, and waits for the end of that operation.
     pub async fn link_plan(
         &self,
         gateway: &Gateway,
@@ -383,7 +383,7 @@ impl Command {
         if let Some(operation) = gateway.service.operations().get(&view.id) {
             view = operation.ended().await;
         }
-        if view.exit_code == Some(exit::DONE) {
+        if matches!(view.exit_code, Some(exit::DONE | exit::RUNNING)) {
             return Ok(());
         }
         let message = view.problem.unwrap_or_else(|| "the link has not started".to_owned());

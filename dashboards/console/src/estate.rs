@@ -29,7 +29,8 @@ pub struct Proposed {
     index: usize,
     /// Whether a linked plan has some of its topics or groups.
     pub is_partly_planned: bool,
-    /// Whether the proposed plan needs no edit: it has no blocker, and overlaps or replaces no other plan.
+    /// Whether the proposed plan needs no review: it has no blocker, overlaps or replaces no other plan, and only its
+    /// cluster can be the source.
     pub can_migrate: bool,
     pub topics: usize,
     pub groups: usize,
@@ -71,7 +72,14 @@ impl Estate {
         others.retain(|name| !names.contains(name.as_str()));
         linked.extend(others.iter().filter_map(|name| Family::load(service, name)));
         let scans = scans(service);
-        let unplanned = scans.iter().flat_map(|scan| unplanned(scan, &linked)).collect();
+        let mut unplanned = Vec::from_iter(scans.iter().flat_map(|scan| unplanned(scan, &linked)));
+        // A scan of the target proposes the opposite direction.
+        let is_target = |cluster: &str| linked.iter().any(|family| family.plan.target == cluster);
+        let sources =
+            Vec::from_iter(scans.iter().map(|scan| &scan.inventory.cluster).filter(|it| !is_target(it)));
+        for proposed in &mut unplanned {
+            proposed.can_migrate &= sources == [&proposed.scan.inventory.cluster];
+        }
         Estate { status, linked, unplanned, scans }
     }
 }

@@ -11,6 +11,7 @@ use towpath_plans::transition::GroupState;
 use crate::command::Command;
 use crate::visit::Visit;
 
+pub const FORGOTTEN: &str = "The service no longer has this dry run. Repeat it.";
 const KEPT_MAX: usize = 400;
 /// The real command evaluates its gates again. This limit is for the person, who decides by what the dry run
 /// has shown.

@@ -204,17 +204,19 @@ impl Failures {
     }
 }
 
-/// The failed checks of access that are no result of the migration: the source's, and the target's if it is as open as
-/// the source. The scorecard in the appendix has them. None if the plan requires the domain.
+/// The failed checks of access that are no result of the migration: the source's, and the target's if the source has
+/// no authorizer. None if the plan requires the domain.
 fn inherited_access(scorecard: &Scorecard) -> Vec<&CheckScore> {
+    // Released evidence has no other sign of a missing authorizer.
+    const WITHOUT_AUTHORIZER: &str = "open to everyone";
     let domains = scorecard.domains.iter().filter(|it| it.domain == Domain::Governance && !it.is_required);
-    let mut failed = Vec::from_iter(domains.flat_map(|domain| &domain.checks));
-    failed.retain(|check| check.check == Check::Access && check.result == Readiness::Fail);
-    let Some(source) = failed.iter().copied().find(|check| check.side == Some(Side::Source)) else {
-        return Vec::new();
-    };
-    failed.retain(|check| check.observed == source.observed);
-    failed
+    let mut checks = Vec::from_iter(domains.flat_map(|domain| &domain.checks));
+    checks.retain(|check| check.check == Check::Access);
+    let is_source = |check: &&CheckScore| check.side == Some(Side::Source);
+    if !checks.iter().any(|check| is_source(check) && check.observed.as_deref() == Some(WITHOUT_AUTHORIZER)) {
+        checks.retain(is_source);
+    }
+    checks
 }
 
 fn on_side(title: String, side: Option<Side>) -> String {

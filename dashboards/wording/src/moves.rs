@@ -91,7 +91,8 @@ impl Moves {
                         .map(|basis| format!(" ({basis})"))
                         .unwrap_or_default();
                     let label = format!("{}{how}", sentence::pause(*kind));
-                    shown.pauses.push(Pause { label, pause, is_lower_bound, limit, tone });
+                    let at_most = (!is_open).then(|| sentence::millis(longest_ms));
+                    shown.pauses.push(Pause { label, pause, is_lower_bound, at_most, limit, tone });
                 }
             }
             Body::Resumed { group, attempt, alarms, .. } => {

@@ -25,6 +25,7 @@ use super::entry_kinds::{EntryKinds, Treatment, kind_of};
 use super::failed_checks::FailedChecks;
 use super::freshness::Histories;
 use super::moves::Moves;
+use super::scorecard::has_requested_checks;
 use super::sentence;
 use super::summary::{Summary, add_findings};
 use super::table::TableSummary;
@@ -325,6 +326,7 @@ impl ReportBuilder {
             at_ms - result.at.0 <= CURRENT_MS && result.verdict != Verdict::Inconclusive
         };
         let is_current = compared.is_some() && covers_all && self.verdicts.iter().all(is_recent);
+        let scorecard = scorecard.filter(|scorecard| has_chosen_scorecard || has_requested_checks(scorecard));
         self.model.scorecard = scorecard.as_ref().map(super::scorecard::model);
         let has_no_topics = self.measurements.plan().is_some_and(|plan| plan.topics.is_empty());
         let summary = Summary {
@@ -340,8 +342,7 @@ impl ReportBuilder {
             alarms: counts,
         };
         (self.model.verdict, self.model.tiles) = (summary.verdict(), summary.tiles());
-        let chosen = scorecard.as_ref().filter(|_| has_chosen_scorecard);
-        add_findings(&mut self.model.verdict, &self.model.findings, chosen);
+        add_findings(&mut self.model.verdict, &self.model.findings, scorecard.as_ref());
         let over_budget = self.freshness.over_budget(&self.measurements, self.model.to);
         self.model.verdict.because.extend(over_budget);
         self.model.verdict.because.extend(self.freshness.unobserved(&self.measurements, self.model.to));

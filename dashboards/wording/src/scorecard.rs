@@ -6,9 +6,22 @@ use towpath_dashboards::scorecard::{CheckRow, DomainCard, ScorecardModel};
 use towpath_plans::Side;
 use towpath_plans::evidence::Actor;
 use towpath_plans::model::format_rounded;
-use towpath_plans::readiness::{CheckScore, DomainScore, Readiness, Scorecard};
+use towpath_plans::readiness::{Check, CheckScore, DomainScore, Readiness, Scorecard};
 
 use crate::NOTHING;
+
+/// Whether somebody has run a drill or another check that no migration runs by itself.
+pub(crate) fn has_requested_checks(scorecard: &Scorecard) -> bool {
+    let is_requested = |score: &CheckScore| {
+        use Check as C;
+        score.entry.is_some()
+            && matches!(score.check, C::Burst | C::Replay | C::Recovery | C::Rollback | C::Erasure | C::Cost)
+    };
+    scorecard
+        .domains
+        .iter()
+        .any(|domain| domain.attestation.is_some() || domain.checks.iter().any(is_requested))
+}
 
 /// The scorecard without the evidence report.
 pub fn scorecard_page(scorecard: &Scorecard) -> String {

@@ -190,12 +190,6 @@ impl Summary<'_> {
         };
         let good_if = |is_good| if is_good { Tone::Good } else { Tone::Caution };
         let knows_losses = self.diff.is_some() && !tally.has_uncounted_losses();
-        // A move that was undone has paused its group too.
-        let longest = self.model.moves.iter().flat_map(|one| &one.pauses).map(|pause| pause.pause).max();
-        // A later entry may have the end of a pause that was still open when its move ended.
-        let is_open =
-            self.model.moves.iter().any(|one| one.pauses.last().is_some_and(|pause| pause.is_lower_bound));
-        let at_least = if is_open { "at least " } else { "" };
         let alarms = &self.model.alarms;
         let signed = match chain.tone {
             Tone::Good => "verified",
@@ -238,15 +232,7 @@ impl Summary<'_> {
                 }
                 .into(),
             ),
-            tile(
-                Tone::Plain,
-                "Group moves",
-                self.moves().count().to_string(),
-                longest.map_or_else(
-                    || "no pause measured".into(),
-                    |pause| format!("longest pause {at_least}{pause}"),
-                ),
-            ),
+            tile(Tone::Plain, "Group moves", self.moves().count().to_string(), self.pauses()),
             tile(
                 alarms.iter().map(|alarm| alarm.tone).max().unwrap_or(Tone::Good),
                 "Faults and alarms",
@@ -269,6 +255,23 @@ impl Summary<'_> {
             tiles.push(tile(Tone::Plain, "Omitted history", Count(self.omitted).to_string(), note));
         }
         tiles
+    }
+
+    /// A move that was undone has paused its group too. The first figure of a move ends when the group may consume, and
+    /// the last one when that was observed.
+    fn pauses(&self) -> String {
+        let paused = Vec::from_iter(
+            self.model.moves.iter().filter_map(|one| one.pauses.first().zip(one.pauses.last())),
+        );
+        let Some(at_least) = paused.iter().map(|(first, _)| first.pause).max() else {
+            return "no pause measured".into();
+        };
+        let bounds: Option<Vec<_>> = paused.iter().map(|(_, last)| last.at_most).collect();
+        match bounds.and_then(|bounds| bounds.into_iter().max()) {
+            Some(at_most) if at_most > at_least => format!("longest pause between {at_least} and {at_most}"),
+            Some(_) => format!("longest pause {at_least}"),
+            None => format!("longest pause at least {at_least}"),
+        }
     }
 
     fn equal(&self, counts: &DifferenceCounts) -> i64 {

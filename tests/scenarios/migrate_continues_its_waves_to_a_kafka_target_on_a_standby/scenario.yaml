@@ -27,7 +27,7 @@ steps:
   - page: { of: second, path: /readyz }
   - await_consumer: { name: c2, more: 10 }
   - await_consumer: { name: r2, more: 10 }
-  - towpath: { run: "migrate views --service http://${second.http}", as: migration, says: ["views: done"] }
+  - towpath: { run: "migrate views --service http://${second.http}", as: migration, says: ["waiting for family archive"] }
   # These records take longer than the soak.
   - await_consumer: { name: r2, more: 400 }
   - towpath: { run: "status views --service http://${second.http}", says: ["next: cut over the producers", "waiting for family archive"] }

@@ -6,6 +6,8 @@ use super::moves::{sentence, steps};
 use super::verdict;
 use crate::received::ReceivedOperation;
 
+pub const AFTER_COMPLETION: &str = "`towpath status` says whether the source is still needed. To create the report:\ntowpath evidence report";
+
 /// Verdict, then the steps of each group.
 pub fn groups(view: &ReceivedOperation, outcome: &GroupsCompletedOutcome, colours: bool) -> Vec<String> {
     let groups: Vec<&GroupCompletion> = outcome.groups.iter().flatten().collect();
@@ -20,7 +22,6 @@ pub fn groups(view: &ReceivedOperation, outcome: &GroupsCompletedOutcome, colour
 pub fn family(view: &ReceivedOperation) -> Vec<String> {
     vec![
         verdict(view, "the migration has ended; groups and producers are permanently on the target"),
-        "`towpath status` says whether the source is still needed. To create the report:\ntowpath evidence report"
-            .to_owned(),
+        AFTER_COMPLETION.to_owned(),
     ]
 }

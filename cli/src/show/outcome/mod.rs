@@ -14,6 +14,7 @@ use towpath_plans::gates::{Acceptance, shell_option};
 use towpath_plans::migration::Until;
 use towpath_plans::model::{format_count, format_duration};
 
+pub use self::complete::AFTER_COMPLETION;
 use crate::escape::escaped;
 use crate::failure::Failure;
 use crate::received::{ReceivedOperation, outcome_of};

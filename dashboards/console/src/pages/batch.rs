@@ -62,7 +62,11 @@ fn result(visit: &Visit, attempt: &Attempt) -> Cell {
         Some(_) => Cell::badge(Tone::Bad, if view.request.dry_run { "blocked" } else { "failed" }),
     };
     let note = match view.outcome {
-        Some(Outcome::Migration(outcome)) if view.problem.is_none() => outcome.warnings.join("; "),
+        Some(Outcome::Migration(outcome)) if view.problem.is_none() => {
+            let (source, target) = (outcome.source_bootstrap.join(", "), outcome.target_bootstrap.join(", "));
+            let direction = view.request.dry_run.then(|| format!("from {source} to {target}"));
+            Vec::from_iter(direction.into_iter().chain(outcome.warnings)).join("; ")
+        }
         _ => view.problem.unwrap_or_default(),
     };
     cell.to(paths::operation(id)).note(note)

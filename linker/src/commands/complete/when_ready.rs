@@ -78,7 +78,7 @@ impl Completion<'_> {
             }
             let key = without_numbers(&problem.message);
             if key != reported {
-                operation.step(None, format!("waiting: {problem:#}"));
+                operation.step(None, format!("waiting: {problem:#}").replace('\n', "; "));
                 reported = key;
                 delays.reset();
             }

@@ -200,8 +200,8 @@ impl Link {
                 ranges += &format!(" on the source and {} to {} on the target", target.start, target.end - 1);
             }
             let cause = format!(
-                "some records of {id} have other offsets on the target than on the source, within offsets {ranges}; \
-                 groups are translated, but {AFFECTED}"
+                "the offsets of {id} differ between the clusters for some records within {ranges}; groups are \
+                 translated, but {AFFECTED}"
             );
             let fix = format!(
                 "move such an application after it has passed that range, or use `towpath offsets translate {}`",

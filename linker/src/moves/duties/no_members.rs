@@ -18,6 +18,10 @@ pub struct NoMembers {
     moved_ms: Option<i64>,
     /// Since when the cluster that the group is routed to has had no member.
     empty_since_ms: Option<i64>,
+    /// Whether the previous poll found a member on either cluster.
+    had_members: bool,
+    /// Whether the poll before or after the last move did. A batch job usually moves between its runs.
+    pub moved_with_members: bool,
 }
 
 /// The number of members on each cluster, including held members.
@@ -33,7 +37,7 @@ impl NoMembers {
         NoMembers {
             member_seen_ms: Some(record.since_ms),
             moved_ms: Some(record.since_ms),
-            empty_since_ms: None,
+            ..NoMembers::default()
         }
     }
 
@@ -45,14 +49,19 @@ impl NoMembers {
     /// Records a poll. Returns for how long the group has had no member, if that is a possible effect of a
     /// move.
     pub fn observe(&mut self, record: &GroupMove, members: MemberCounts, now_ms: i64) -> Option<u64> {
-        if members.source + members.target > 0 {
+        let has_members = members.source + members.target > 0;
+        if has_members {
             self.member_seen_ms = Some(now_ms);
         }
         if let Some(last) =
             record.last.as_ref().filter(|last| matches!(last.result, MoveConclusion::Moved { .. }))
         {
+            if self.moved_ms != Some(last.at_ms) {
+                self.moved_with_members = self.had_members || has_members;
+            }
             self.moved_ms = Some(last.at_ms);
         }
+        self.had_members = has_members;
         let is_empty = match record.state {
             GroupState::OnSource => members.source == 0,
             GroupState::OnTarget => members.target == 0,
@@ -98,6 +107,17 @@ mod tests {
         assert_eq!(watched.observe(&record, members(0, 0), MOVED_MS + 5), Some(0));
         assert_eq!(watched.observe(&record, members(0, 0), MOVED_MS + 25), Some(20));
         assert_eq!(watched.observe(&record, members(0, 0), MOVED_MS + AFTER_MOVE_MS), None);
+    }
+
+    #[test]
+    fn only_members_at_the_time_of_the_move_show_that_a_group_is_no_batch_job() {
+        for (before, after, expected) in [(0, 0, false), (1, 0, true), (0, 1, true)] {
+            let (mut watched, record) = (NoMembers::default(), moved(MoveKind::Cutover));
+            watched.observe(&GroupMove::new("views", "ranker", 0), members(before, 0), MOVED_MS - 1);
+            watched.observe(&record, members(0, after), MOVED_MS);
+            watched.observe(&record, members(0, 1), MOVED_MS + 60_000);
+            assert_eq!(watched.moved_with_members, expected);
+        }
     }
 
     #[test]

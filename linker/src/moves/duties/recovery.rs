@@ -48,14 +48,15 @@ fn interrupted_pause(
     ) {
         return None;
     }
-    let fence = record.fence.as_ref().filter(|_| verb == MoveKind::Cutover && record.share_before.is_none());
+    let is_first_cutover = verb == MoveKind::Cutover && record.share_before.is_none();
+    let fence = if is_first_cutover { record.fence.as_ref() } else { None };
     let longest_ms = u64::try_from(now_ms - fence.map_or(record.since_ms, |fence| fence.since_ms)).ok()?;
     if measured_ms.is_some_and(|measured_ms| measured_ms >= longest_ms) {
         return None;
     }
     let is_stopped = matches!(record.state, S::Draining | S::FinalOffsets);
-    let fenced_ms = fence.filter(|_| is_stopped).and_then(|fence| fence.session_timeout_ms).unwrap_or(0);
-    let pause_ms = longest_ms.min(fenced_ms);
+    let fenced_ms = fence.and_then(|fence| fence.session_timeout_ms).unwrap_or(0);
+    let pause_ms = if is_stopped { longest_ms.min(fenced_ms) } else { 0 };
     let basis = PauseBasis {
         from: PauseStart::Stop,
         until: PauseEnd::NotObserved,

@@ -302,7 +302,7 @@ async fn writes_to_both_sides_part_the_offsets_only_in_the_range_that_the_alarm_
     let estate = estate.restarted().await;
     transactions(&estate.target).await;
     both_end_at(&estate, 60).await;
-    let status = alarm(&estate, "than on the source, within offsets 10 to 14; ").await;
+    let status = alarm(&estate, "for some records within 10 to 14; ").await;
     assert!(status.offsets.unwrap().summary.contains("later records have identical offsets"));
     assert_eq!(estate.replicator().mapping().unwrap().lock().record(Side::Target, 10), Some(12));
     assert_eq!(
@@ -495,7 +495,7 @@ async fn a_plan_without_the_key_ends_the_filling_and_says_whom_different_offsets
     assert_eq!(values(&estate.target, false).await.len(), 10);
     estate.assert_equal().await;
     assert!(link(&estate, IDENTICAL).await.contains("the target has already used them"));
-    alarm(&estate, "within offsets 1000 to 1009").await;
+    alarm(&estate, "within 1000 to 1009").await;
     estate.stop().await;
 }
 

@@ -28,11 +28,6 @@ pub struct NextSteps {
 }
 
 pub fn next_steps(visit: &Visit, family: &Family) -> NextSteps {
-    let mut alternatives = Vec::new();
-    NextSteps { card: card(visit, family, &mut alternatives), alternatives }
-}
-
-fn card(visit: &Visit, family: &Family, alternatives: &mut Vec<Form>) -> Card {
     let stages = stages(visit, family);
     let current = stages.iter().position(|stage| !stage.is_done).filter(|_| !family.has_ended());
     let steps = stages.iter().enumerate().map(|(index, stage)| {
@@ -65,29 +60,32 @@ fn card(visit: &Visit, family: &Family, alternatives: &mut Vec<Form>) -> Card {
     let card = card.maybe(operations.into_iter().flatten());
     if family.is_unreachable(Side::Target) {
         let advice = "Next: restore the target. If it is lost for good, roll the groups back without it.";
-        return card
-            .with(Lead(advice.into()))
-            .with(Links::one("Open the recovery options", &paths::tab(family.name(), "recovery")));
+        let recovery = Links::one("Open the recovery options", &paths::tab(family.name(), "recovery"));
+        return NextSteps { card: card.with(Lead(advice.into())).with(recovery), alternatives: Vec::new() };
     }
     let card = card.maybe(migration::waits(family));
-    let Some((verb, label, advice)) = current.map(|index| stages[index].next) else { return card };
+    let Some((verb, label, advice)) = current.map(|index| stages[index].next) else {
+        return NextSteps { card, alternatives: Vec::new() };
+    };
     let (verb, label, advice) = if family.is("paused") || family.is("halted") {
         (Verb::Resume, "Resume the mirror", "No group can cut over while records are not mirrored.")
     } else {
         (verb, label, advice)
     };
     let migrate = migration::button(visit, family);
-    alternatives.extend(migration::limited_start(visit, family));
+    let mut alternatives = Vec::from_iter(migration::limited_start(visit, family));
     // The waits above name the topics that are still written on the source.
     if verb == Verb::CutoverProducers && family.status.source_writer().is_some() {
-        return card.maybe(migrate);
+        return NextSteps { card: card.maybe(migrate), alternatives };
     }
     if verb == Verb::Complete && !family.is_ready_to_complete {
         let measure = visit.button("Check the scorecard", &Command::new(Verb::Scorecard, family.name()));
+        alternatives.push(button(visit, family, verb, "Review the completion"));
         alternatives.extend(migrate);
-        return card
+        let card = card
             .with(Lead("Next: the scorecard must pass before the rollback window ends.".into()))
             .with(measure.style(Style::Primary));
+        return NextSteps { card, alternatives };
     }
     let next = match family.status.groups.iter().find(|group| moves_alone(family, group) && !has_moved(group))
     {
@@ -102,7 +100,7 @@ fn card(visit: &Visit, family: &Family, alternatives: &mut Vec<Form>) -> Card {
         }
         _ => button(visit, family, verb, label),
     };
-    match migrate {
+    let card = match migrate {
         Some(migrate) if verb != Verb::Resume && family.status.diff.differences == 0 => {
             alternatives.push(next);
             card.with(Lead("A migration moves each application when its owners have redeployed it.".into()))
@@ -112,7 +110,8 @@ fn card(visit: &Visit, family: &Family, alternatives: &mut Vec<Form>) -> Card {
             alternatives.extend(migrate.map(|form| form.style(Style::Ordinary)));
             card.with(Lead(format!("Next: {advice}"))).with(next.style(Style::Primary))
         }
-    }
+    };
+    NextSteps { card, alternatives }
 }
 
 /// An application with state or transactions in the family's topics moves together with the producers.
