@@ -23,7 +23,7 @@ TABS = [
 ]
 
 
-# Runs of letters and digits that take two lines. A name of over 16 characters without a hyphen may break, and so may code.
+# Runs of letters and digits that take two lines. A name of over 16 characters without a hyphen may break.
 BROKEN_WORDS = r"""() => {
   const broken = [], walker = document.createTreeWalker(document.querySelector("main"), NodeFilter.SHOW_TEXT);
   for (let node; (node = walker.nextNode()); ) {
