@@ -14,6 +14,7 @@ pub mod handbook;
 mod moves;
 pub mod owners;
 pub mod report;
+mod restarts;
 pub mod scorecard;
 pub mod sentence;
 mod summary;

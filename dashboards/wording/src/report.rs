@@ -25,6 +25,7 @@ use super::entry_kinds::{EntryKinds, Treatment, kind_of};
 use super::failed_checks::FailedChecks;
 use super::freshness::Histories;
 use super::moves::Moves;
+use super::restarts::Restarts;
 use super::scorecard::has_requested_checks;
 use super::sentence;
 use super::summary::{Summary, add_findings};
@@ -60,6 +61,7 @@ pub struct ReportBuilder {
     ended_at: Option<At>,
     producers: Option<(Side, At)>,
     alarms: AlarmRows,
+    restarts: Restarts,
     failed_checks: FailedChecks,
     decisions: Decisions,
     entry_kinds: EntryKinds,
@@ -92,6 +94,7 @@ impl ReportBuilder {
         self.freshness.take(&entry.body, at, &self.measurements);
         self.measurements.follow(entry);
         self.alarms.take(entry, at);
+        self.restarts.take(&entry.body, at);
         self.failed_checks.take(entry, at, &self.measurements);
         self.decisions.take(entry, at);
         self.entry_kinds.take(&entry.body);
@@ -343,6 +346,7 @@ impl ReportBuilder {
         };
         (self.model.verdict, self.model.tiles) = (summary.verdict(), summary.tiles());
         add_findings(&mut self.model.verdict, &self.model.findings, scorecard.as_ref());
+        self.model.verdict.because.extend(self.restarts.sentence());
         let over_budget = self.freshness.over_budget(&self.measurements, self.model.to);
         self.model.verdict.because.extend(over_budget);
         self.model.verdict.because.extend(self.freshness.unobserved(&self.measurements, self.model.to));

@@ -105,6 +105,18 @@ fn open_access_is_a_failed_check_only_if_the_target_is_more_open_than_the_source
 }
 
 #[test]
+fn the_verdict_bounds_the_time_in_which_no_service_mirrored() {
+    let mut pen = Pen::new();
+    let mentions =
+        |report: ReportModel, text: &str| report.verdict.because.iter().any(|it| it.contains(text));
+    assert!(!mentions(pen.linked().report_after(9), "restart"));
+    for down_ms in [45_000, 2_000] {
+        pen.after(down_ms, Body::ClustersSeen { clusters: Vec::new() });
+    }
+    assert!(mentions(pen.report_after(9), "2 restarts, and may have been down for 45"));
+}
+
+#[test]
 fn a_failed_diff_and_a_gate_that_blocked_a_move_are_failed_checks() {
     assert!(model(&good()).findings.is_empty());
     let findings = model(&bad()).findings;
