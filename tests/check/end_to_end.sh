@@ -3,9 +3,10 @@
 
 # Beyond the fast tier, the demo runs as the command of the README, which needs namespaces.
 run_demo() {
-    local command=("$programs/towpath" demo)
+    # The demo waits for a minute without direct writes, so it has a longer limit than a test.
+    local command=("$programs/towpath" demo) limit_s=300
     if [[ $tier != fast && -z $(pages_skip_reason) ]]; then command=(tests/readme "$programs"); fi
-    TMPDIR=$scratch timed "the demo" timeout --foreground --verbose --kill-after 10 "$fast_test_limit_s" "${command[@]}" >"$scratch/demo" 2>&1 &
+    TMPDIR=$scratch timed "the demo" timeout --foreground --verbose --kill-after 10 "$limit_s" "${command[@]}" >"$scratch/demo" 2>&1 &
     step "the demo" await_job $! "$scratch/demo" &&
         step "each step of the demo fits 100 columns" awk '/^ *[0-9.]+ s  / { steps++; if (length > 100) { print; long++ } } END { exit long || !steps }' "$scratch/demo"
 }

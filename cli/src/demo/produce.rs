@@ -24,8 +24,8 @@ use super::ledger::{Ledger, RecordPosition};
 use towpath_workload::{Event, Kind, Workload, WorkloadOptions};
 
 /// So many minutes of the shop pass in one minute of the demo.
-const SHOP_CLOCK: u32 = 60;
-/// Session starts in a mean hour of the shop: in its evening some 200 events a second of the demo, batches
+const SHOP_CLOCK: u32 = 40;
+/// Session starts in a mean hour of the shop: in its evening some 130 events a second of the demo, batches
 /// apart.
 const SESSIONS_PER_HOUR: f64 = 600.0;
 /// Feeds and campaigns in a day of the shop: a few in a demo.
