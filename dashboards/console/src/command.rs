@@ -1,6 +1,8 @@
 //! The commands that the console offers: their form fields, their CLI text, their API request, and the risks
 //! that they accept.
 
+use std::time::Duration;
+
 use towpath_api::{
     CommandBody, ConnectorsBody, CostBody, DrillBody, DrillKind, LinkBody, MigrateBody, OperationView,
     PlanText, Problem, RequestOptions, WHEN_READY_DEFAULT_MS, exit,
@@ -155,6 +157,8 @@ pub struct Command {
     pub accepted: Vec<Accepted>,
 }
 
+const FAMILY_START_MAX: Duration = Duration::from_secs(30);
+const FAMILY_START_POLL: Duration = Duration::from_millis(500);
 /// The name of a submitted plan in messages.
 const PLAN_FILE: &str = "plan.yaml";
 
@@ -369,7 +373,7 @@ impl Command {
         }
     }
 
-    /// Links the command's plan, if it has one, and waits for the end of that operation.
+    /// Links the command's plan, if it has one, and waits for the family to start.
     pub async fn link_plan(
         &self,
         gateway: &Gateway,
@@ -384,6 +388,11 @@ impl Command {
             view = operation.ended().await;
         }
         if matches!(view.exit_code, Some(exit::DONE | exit::RUNNING)) {
+            let env = gateway.service.env();
+            let until = env.elapsed() + FAMILY_START_MAX;
+            while gateway.service.family(&view.family).is_err() && env.elapsed() < until {
+                env.sleep(FAMILY_START_POLL).await;
+            }
             return Ok(());
         }
         let message = view.problem.unwrap_or_else(|| "the link has not started".to_owned());

@@ -74,7 +74,9 @@ impl Estate {
         let scans = scans(service);
         let mut unplanned = Vec::from_iter(scans.iter().flat_map(|scan| unplanned(scan, &linked)));
         // A scan of the target proposes the opposite direction.
-        let is_target = |cluster: &str| linked.iter().any(|family| family.plan.target == cluster);
+        let is_target = |cluster: &str| {
+            linked.iter().any(|family| family.plan.target == cluster && !family.is("cancelled"))
+        };
         let sources =
             Vec::from_iter(scans.iter().map(|scan| &scan.inventory.cluster).filter(|it| !is_target(it)));
         for proposed in &mut unplanned {

@@ -29,6 +29,8 @@ struct Attempt {
     undone: bool,
     /// Whether this is a drill's hold that has ended as planned.
     is_hold: bool,
+    /// The most that any figure allows. One that was measured after a restart omits the time before it.
+    longest_pause_ms: u64,
     shown: Move,
 }
 
@@ -85,13 +87,14 @@ impl Moves {
                     Tone::Good
                 };
                 let (pause, limit) = (sentence::millis(*pause_ms), sentence::millis(*limit_ms));
-                if let Some(shown) = self.find(group, *attempt) {
+                if let Some(Attempt { shown, longest_pause_ms, .. }) = self.find_attempt(group, *attempt) {
+                    *longest_pause_ms = longest_ms.max(*longest_pause_ms);
                     let how = basis
                         .filter(|basis| !basis.is_ordinary())
                         .map(|basis| format!(" ({basis})"))
                         .unwrap_or_default();
                     let label = format!("{}{how}", sentence::pause(*kind));
-                    let at_most = (!is_open).then(|| sentence::millis(longest_ms));
+                    let at_most = (!is_open).then(|| sentence::millis(*longest_pause_ms));
                     shown.pauses.push(Pause { label, pause, is_lower_bound, at_most, limit, tone });
                 }
             }
@@ -119,9 +122,11 @@ impl Moves {
     }
 
     fn find(&mut self, group: &str, number: u64) -> Option<&mut Move> {
-        let mut moves = self.moves.iter_mut().rev();
-        let found = moves.find(|one| one.group == group && one.number == Some(number))?;
-        Some(&mut found.shown)
+        Some(&mut self.find_attempt(group, number)?.shown)
+    }
+
+    fn find_attempt(&mut self, group: &str, number: u64) -> Option<&mut Attempt> {
+        self.moves.iter_mut().rev().find(|one| one.group == group && one.number == Some(number))
     }
 
     fn attempt(&mut self, group: &str, verb: MoveKind, number: u64, at: At) -> usize {
@@ -157,6 +162,7 @@ impl Moves {
             last: None,
             undone: false,
             is_hold: false,
+            longest_pause_ms: 0,
             shown,
         });
         self.moves.len() - 1

@@ -9,9 +9,12 @@ use super::sentence::plural;
 #[derive(Default)]
 pub struct Restarts {
     is_linked: bool,
-    previous_entry: At,
+    /// The last entry that a running link must have written.
+    running_at: At,
+    /// A start that fails is repeated, and each attempt has an entry.
+    is_starting: bool,
     count: i64,
-    /// The longest time between a start and the entry before it, with that start.
+    /// The longest time between a start and `running_at`, with that start.
     longest: Option<(Millis, At)>,
 }
 
@@ -21,19 +24,25 @@ impl Restarts {
             Body::LinkChanged { to, .. } => self.is_linked = !to.is_over(),
             Body::TopicLinked { .. } => self.is_linked = true,
             Body::ClustersSeen { .. } if self.is_linked => {
-                self.count += 1;
-                self.longest = self.longest.max(Some((Millis(at.0 - self.previous_entry.0), at)));
+                if !self.is_starting {
+                    self.count += 1;
+                }
+                self.is_starting = true;
+                self.longest = self.longest.max(Some((Millis(at.0 - self.running_at.0), at)));
+                return;
             }
+            Body::Alarm { .. } | Body::Checkpoint { .. } if self.is_starting => return,
             _ => {}
         }
-        self.previous_entry = at;
+        self.is_starting = false;
+        self.running_at = at;
     }
 
     pub fn sentence(&self) -> Option<String> {
         let (gap, at) = self.longest?;
         Some(format!(
             "The link had {}, and may have been down for {gap} before the one at {at}. Consumers of mirrored records \
-             waited meanwhile, which the pauses of moves do not include.",
+             may have waited meanwhile, which the pauses of moves do not include.",
             plural(self.count, "restart")
         ))
     }

@@ -266,7 +266,8 @@ impl Summary<'_> {
         let Some(at_least) = paused.iter().map(|(first, _)| first.pause).max() else {
             return "no pause measured".into();
         };
-        let bounds: Option<Vec<_>> = paused.iter().map(|(_, last)| last.at_most).collect();
+        let unmeasured = self.moves().filter(|one| one.pauses.is_empty()).map(|_| None);
+        let bounds: Option<Vec<_>> = paused.iter().map(|(_, last)| last.at_most).chain(unmeasured).collect();
         match bounds.and_then(|bounds| bounds.into_iter().max()) {
             Some(at_most) if at_most > at_least => format!("longest pause between {at_least} and {at_most}"),
             Some(_) => format!("longest pause {at_least}"),

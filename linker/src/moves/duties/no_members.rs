@@ -18,10 +18,8 @@ pub struct NoMembers {
     moved_ms: Option<i64>,
     /// Since when the cluster that the group is routed to has had no member.
     empty_since_ms: Option<i64>,
-    /// Whether the previous poll found a member on either cluster.
-    had_members: bool,
-    /// Whether the poll before or after the last move did. A batch job usually moves between its runs.
-    pub moved_with_members: bool,
+    /// Whether a poll before the first move found no member on either cluster; `None` without such a poll.
+    was_idle: Option<bool>,
 }
 
 /// The number of members on each cluster, including held members.
@@ -46,6 +44,12 @@ impl NoMembers {
         self.member_seen_ms.is_none() && self.empty_since_ms.is_none()
     }
 
+    /// Whether the group may run only at times. A service that has started after the move knows only whether the
+    /// cutover has stopped members.
+    pub fn may_be_job(&self, has_stopped_members: bool) -> bool {
+        self.was_idle.unwrap_or(!has_stopped_members)
+    }
+
     /// Records a poll. Returns for how long the group has had no member, if that is a possible effect of a
     /// move.
     pub fn observe(&mut self, record: &GroupMove, members: MemberCounts, now_ms: i64) -> Option<u64> {
@@ -56,12 +60,11 @@ impl NoMembers {
         if let Some(last) =
             record.last.as_ref().filter(|last| matches!(last.result, MoveConclusion::Moved { .. }))
         {
-            if self.moved_ms != Some(last.at_ms) {
-                self.moved_with_members = self.had_members || has_members;
-            }
             self.moved_ms = Some(last.at_ms);
         }
-        self.had_members = has_members;
+        if self.moved_ms.is_none() && record.state == GroupState::OnSource {
+            self.was_idle = Some(self.was_idle == Some(true) || !has_members);
+        }
         let is_empty = match record.state {
             GroupState::OnSource => members.source == 0,
             GroupState::OnTarget => members.target == 0,
@@ -110,14 +113,15 @@ mod tests {
     }
 
     #[test]
-    fn only_members_at_the_time_of_the_move_show_that_a_group_is_no_batch_job() {
-        for (before, after, expected) in [(0, 0, false), (1, 0, true), (0, 1, true)] {
-            let (mut watched, record) = (NoMembers::default(), moved(MoveKind::Cutover));
-            watched.observe(&GroupMove::new("views", "ranker", 0), members(before, 0), MOVED_MS - 1);
-            watched.observe(&record, members(0, after), MOVED_MS);
-            watched.observe(&record, members(0, 1), MOVED_MS + 60_000);
-            assert_eq!(watched.moved_with_members, expected);
+    fn a_group_may_be_a_batch_job_if_it_was_idle_before_its_move() {
+        for (first_members, expected) in [(0, true), (1, false)] {
+            let (mut watched, unmoved) = (NoMembers::default(), GroupMove::new("views", "ranker", 0));
+            watched.observe(&unmoved, members(first_members, 0), 0);
+            watched.observe(&unmoved, members(0, 1), MOVED_MS - 1);
+            watched.observe(&moved(MoveKind::Cutover), members(0, 0), MOVED_MS);
+            assert_eq!(watched.may_be_job(false), expected);
         }
+        assert!(!NoMembers::default().may_be_job(true));
     }
 
     #[test]

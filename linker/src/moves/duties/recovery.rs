@@ -3,11 +3,12 @@
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_base::state::Entry;
-use towpath_plans::evidence::{Body, PauseBasis, PauseEnd, PauseKind, PauseStart};
+use towpath_plans::evidence::{Body, PauseKind};
 use towpath_plans::transition::{Effect, GroupMove, GroupState, MoveKind, Next, resume};
 
 use crate::moves::group::LinkedGroup;
 use crate::moves::run::Run;
+use crate::moves::run::pause::unobserved_basis;
 use crate::moves::steps::executor::Executor;
 
 /// [`resume`], apart from the safeguard that a simulation has switched off.
@@ -57,12 +58,6 @@ fn interrupted_pause(
     let is_stopped = matches!(record.state, S::Draining | S::FinalOffsets);
     let fenced_ms = fence.and_then(|fence| fence.session_timeout_ms).unwrap_or(0);
     let pause_ms = if is_stopped { longest_ms.min(fenced_ms) } else { 0 };
-    let basis = PauseBasis {
-        from: PauseStart::Stop,
-        until: PauseEnd::NotObserved,
-        blocked_ms: pause_ms,
-        start_error_ms: longest_ms - pause_ms,
-    };
     Some(Body::PauseMeasured {
         group: record.group.clone(),
         attempt: record.attempt,
@@ -70,7 +65,7 @@ fn interrupted_pause(
         kind: PauseKind::Possible,
         pause_ms,
         limit_ms,
-        basis: Some(basis),
+        basis: Some(unobserved_basis(pause_ms, longest_ms)),
     })
 }
 

@@ -377,8 +377,7 @@ impl<'a> StatusPoller<'a> {
             self.no_members = NoMembers::after_move_with_members(record);
         }
         self.no_members.observe(record, members, link.env.now_ms()).filter(|for_ms| *for_ms >= limit_ms)?;
-        let may_be_job =
-            !self.no_members.moved_with_members && !link.ledger.has_stopped_members(self.group.name());
+        let may_be_job = self.no_members.may_be_job(link.ledger.has_stopped_members(self.group.name()));
         if may_be_job && self.group.group.freshness_budget_ms == 0 {
             return None;
         }

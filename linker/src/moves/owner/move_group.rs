@@ -7,7 +7,6 @@ use towpath_api::outcome::{GroupOutcome, MoveResult, SkippedMove};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_groups::holder::Holder;
-use towpath_plans::evidence::{Body, PauseKind};
 use towpath_plans::model::StopMode;
 use towpath_plans::transition::{Event, GroupMove, GroupState, MoveConclusion, MoveKind, transition};
 
@@ -86,27 +85,10 @@ impl LinkedGroup {
         let results = executor.into_results();
         *self.last_load.lock() = if results.hold_timed_out { Some(Load::Heavy) } else { results.load };
         if request.hold_ms.is_none() && matches!(results.result, Some(MoveConclusion::Undone { .. })) {
-            self.record_undone_pause(verb, &mut run);
+            self.record_undone_pause(&mut run, verb, self.record().attempt);
         }
         self.settle_evidence(&mut run).await;
         self.move_result(verb, &run, &results, outcome)
-    }
-
-    /// A move that is undone has paused its group too, if it had stopped the members.
-    fn record_undone_pause(&self, verb: MoveKind, run: &mut Run) {
-        let has_stopped = run.pause.is_held() || !run.evictions.by_fence().is_empty();
-        let Some(start) = run.pause.start() else { return };
-        if has_stopped {
-            run.add_evidence([Body::PauseMeasured {
-                group: self.group.name.clone(),
-                attempt: self.record().attempt,
-                verb,
-                kind: PauseKind::Possible,
-                pause_ms: self.link.env.elapsed().saturating_sub(start.at).as_millis() as u64,
-                limit_ms: self.target.pause_limit.ms(),
-                basis: None,
-            }]);
-        }
     }
 
     async fn dry_run(

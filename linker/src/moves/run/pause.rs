@@ -212,6 +212,16 @@ impl Pause {
     }
 }
 
+/// For a pause that began with the consumers' stop, if at all, and whose end nobody has observed.
+pub fn unobserved_basis(certain_ms: u64, longest_ms: u64) -> PauseBasis {
+    PauseBasis {
+        from: PauseStart::Stop,
+        until: PauseEnd::NotObserved,
+        blocked_ms: certain_ms,
+        start_error_ms: longest_ms - certain_ms,
+    }
+}
+
 fn between(from: Duration, to: Duration) -> Option<u64> {
     u64::try_from(to.saturating_sub(from).as_millis()).ok()
 }

@@ -67,6 +67,7 @@ impl LinkedGroup {
             Box::pin(self.await_forwarded_joins(now.members.len())).await;
         }
         if record.verb == Some(MoveKind::Rollback) && to == Route::Target {
+            self.record_undone_pause(run, MoveKind::Rollback, record.attempt);
             run.pause.discard();
         }
         Ok(())

@@ -22,6 +22,7 @@ use super::switch::StoppedAtTarget;
 use crate::moves::duties::rollout::topic_names;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::progress::OpenPause;
+use crate::moves::run::pause::unobserved_basis;
 use crate::moves::run::{Run, StepError};
 
 /// The poll interval while waiting for the first commits on the target.
@@ -213,6 +214,23 @@ impl LinkedGroup {
             let placed = self.topics.placed(&id);
             placed.is_some_and(|placed| placed.replicator.positions().target_log_end <= at.offset)
         })
+    }
+
+    /// A move that is undone has paused its group too. That is certain only if it had stopped all members.
+    pub(in crate::moves) fn record_undone_pause(&self, run: &mut Run, verb: MoveKind, attempt: u64) {
+        let Some(start) = run.pause.start() else { return };
+        let longest_ms = self.link.env.elapsed().saturating_sub(start.at).as_millis() as u64;
+        let has_stopped = run.pause.is_held() || run.evictions.all().next().is_some();
+        let pause_ms = if has_stopped { longest_ms } else { 0 };
+        run.add_evidence([Body::PauseMeasured {
+            group: self.group.name.clone(),
+            attempt,
+            verb,
+            kind: PauseKind::Possible,
+            pause_ms,
+            limit_ms: self.target.pause_limit.ms(),
+            basis: Some(unobserved_basis(pause_ms, longest_ms)),
+        }]);
     }
 
     /// Reports the pause that this run measured. Returns the pause if its end was not observed.
