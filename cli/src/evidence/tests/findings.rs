@@ -110,10 +110,11 @@ fn the_verdict_bounds_the_time_in_which_no_service_mirrored() {
     let mentions =
         |report: ReportModel, text: &str| report.verdict.because.iter().any(|it| it.contains(text));
     assert!(!mentions(pen.linked().report_after(9), "restart"));
-    for down_ms in [43_000, 2_000] {
+    // The first report has added a checkpoint after 20 ms.
+    for down_ms in [43_020, 2_000] {
         pen.after(down_ms, Body::ClustersSeen { clusters: Vec::new() });
     }
-    assert!(mentions(pen.report_after(9), "1 restart, and may have been down for 45"));
+    assert!(mentions(pen.report_after(9), "1 restart, and may have been down for 45 s"));
 }
 
 #[test]
