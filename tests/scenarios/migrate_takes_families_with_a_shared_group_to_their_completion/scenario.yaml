@@ -12,7 +12,7 @@ steps:
   - towpath: { run: "migrate archive.yaml views.yaml --dry-run", says: ["1. link views.yaml", "3. cut over each group when it is redeployed: ranker", "4. cut over the producers", "from ${legacy.bootstrap} to ${target.bootstrap}"] }
   - towpath: { run: "migrate views.yaml wrong.yaml", exit: 1, says: [missing, "nothing was changed"] }
   - towpath: { run: "status --json", json: { families: [] } }
-  - towpath: { run: "migrate archive.yaml views.yaml", as: migration, says: ["migrate of 2 families: done", "views: cut over ranker; waiting for ranker's owners"] }
+  - towpath: { run: "migrate archive.yaml views.yaml", as: migration, says: ["migrate of 2 families: done", "archive: cut over archiver"] }
   - towpath: { run: "status archive", within_s: 30, says: ["next: cut over archiver (by migrate-"] }
   - produce: { on: target, topic: views, as: load, background: true, rate: 50, records: { seed: 1, bytes_max: 200, now: true } }
   - consume: { on: target, topics: [views], as: r2, group: ranker }
