@@ -33,7 +33,7 @@ GROWS_BY_DESIGN = ("evidence",)
 COMPARED_BY_PEAK = ("rest of the target's store", "MB")
 # One hour is too short for the trimming of these logs to reach its steady state, so their objects are compared with
 # the most that trimming leaves: the intervals between checkpoints, and the entries of the grace period.
-METADATA_OBJECTS_MAX = 4_000
+METADATA_OBJECTS_MAX = 2 * 4_000  # Each entry has a spare.
 MAP_OBJECTS_PER_FAMILY_MAX = 1_500
 # A series has levelled off if its median in the last third of the run exceeds that in the middle third by at most this
 # share plus its unit's noise. A series that grows steadily from zero exceeds it by two thirds.
