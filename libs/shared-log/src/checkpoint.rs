@@ -371,6 +371,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_trim_deletes_the_spares_of_its_entries() {
+        let (store, env) = (Arc::new(InMemory::new()), Env::seeded(1, 0));
+        let options = LogOptions { trim_grace: GRACE, has_spares: true, ..LogOptions::default() };
+        let log = SharedLog::open_with(store, "log", env.clone(), options).await.unwrap();
+        fill(&log, 10).await;
+        trim_and_delete(&log, &env, 8).await;
+        assert_eq!(log.numbers_under(spares::FOLDER).await.unwrap(), [8, 9]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_writer_that_slept_through_a_trim_cannot_win_a_deleted_slot() {
         let (store, env) = (Arc::new(InMemory::new()), Env::seeded(1, 0));
         let (awake, asleep) = (open(&store, &env).await, open(&store, &env).await);
