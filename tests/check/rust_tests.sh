@@ -5,8 +5,8 @@
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
 fast_test_limit_s=180
-# Only a hang should reach this limit. On two slow cores that they share with the unit tests, the link tests need over 20 minutes.
-binary_limit=40m
+# Only a hang should reach this limit. On two slow cores that they share with the unit tests, the link tests need over 35 minutes.
+binary_limit=50m
 # These tests of the binary `kafka` also exist for Kafka 4.1, so only --all runs them.
 second_version_tests=(rolled_back_on_kafka_3_9 coordinator_on_kafka_3_9 written_to_kafka_3_9 changes_of_kafka_3_9 kafka_3_9_serves)
 
@@ -103,6 +103,9 @@ run_test_binary() {
         [ -s "$scratch/sample" ] || return 0
         mapfile -t options <"$scratch/sample"
         options+=(--exact)
+    fi
+    if [[ $tier = ci && ${#filters[@]} -eq 0 ]]; then
+        mapfile -t options < <(awk -v binary="$1" '$1 == "full" && $2 == binary { print "--skip=" $3 }' tests/check/fast_tier.txt)
     fi
     [[ $tier != full || $1 != kafka ]] || options+=("${second_version_tests[@]/#/--skip=}")
     case $1 in

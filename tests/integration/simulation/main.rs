@@ -128,7 +128,7 @@ fn steady_traffic_adds_little_to_the_evidence() {
 /// Each of these schedules has broken a guarantee.
 #[test]
 fn a_service_that_was_replaced_or_down_for_long_keeps_the_guarantees() {
-    for (seed, choices) in sample([
+    for (seed, choices) in [
         (115, ""),
         (313, "Standby,PauseService,Long,Commands,MoveGroup,MoveProducers,Held,Forwarded"),
         (
@@ -138,7 +138,7 @@ fn a_service_that_was_replaced_or_down_for_long_keeps_the_guarantees() {
         (705, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
         (707, "Standby,StoreOutage,StoreStorm,Long,MoveGroup,MoveProducers,Commands"),
         (1312, "Standby,StoreOutage,PauseService,Long,VeryLong"),
-    ]) {
+    ] {
         Runner::new(choices, "").assert_pass(seed..seed + 1);
     }
 }
