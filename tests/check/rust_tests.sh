@@ -5,7 +5,7 @@
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
 fast_test_limit_s=180
-# Only a hang should reach this limit. On two slow cores that they share with the unit tests, the link tests need over 35 minutes.
+# Only a hang should reach this limit. On two slow cores that they share with the unit tests, the link tests need about 35 minutes.
 binary_limit=50m
 # These tests of the binary `kafka` also exist for Kafka 4.1, so only --all runs them.
 second_version_tests=(rolled_back_on_kafka_3_9 coordinator_on_kafka_3_9 written_to_kafka_3_9 changes_of_kafka_3_9 kafka_3_9_serves)
@@ -72,16 +72,17 @@ run_doc() {
     count_results "doc tests" $? "$start"
 }
 
-# fast_tests_of NAME EXECUTABLE: prints the binary's tests of the fast tier. Fails if a rule matches no test.
-fast_tests_of() {
+# tiers_of NAME EXECUTABLE: prints `TIER TEST` for each test of the binary. Fails if a rule matches no test.
+tiers_of() {
     "$2" --list | sed -n 's/: test$//p' | awk -v binary="$1" '
         NR == FNR { if ($2 == binary) { tier[++rules] = $1; prefix[rules] = $3 }; next }
         {
-            is_fast = binary != "links" && binary != "simulation" && $0 !~ /(^|::)(simulation|seeds)::/
+            first_tier = "fast"
+            if (binary == "links" || binary == "simulation" || $0 ~ /(^|::)(simulation|seeds)::/) first_tier = "ci"
             for (rule = 1; rule <= rules; rule++) {
-                if (index($0, prefix[rule]) == 1) { is_fast = tier[rule] == "fast"; has_matched[rule] = 1 }
+                if (index($0, prefix[rule]) == 1) { first_tier = tier[rule]; has_matched[rule] = 1 }
             }
-            if (is_fast) print
+            print first_tier, $0
         }
         END {
             for (rule = 1; rule <= rules; rule++) {
@@ -98,14 +99,14 @@ run_test_binary() {
     # The skipped test is a benchmark: it asserts nothing, and takes minutes without optimization.
     [ "$tier" != all ] || options+=(--include-ignored --skip the_cost_of_a_decision)
     # Every tier checks the list, so that CI notices a renamed test.
-    fast_tests_of "$1" "$3" >"$scratch/sample" || fail "tests/check/fast_tier.txt names a test that $1 lacks"
+    tiers_of "$1" "$3" >"$scratch/tiers" || fail "tests/check/fast_tier.txt names a test that $1 lacks"
     if [[ $tier = fast && -z $source_file && ${#filters[@]} -eq 0 ]]; then
-        [ -s "$scratch/sample" ] || return 0
-        mapfile -t options <"$scratch/sample"
+        mapfile -t options < <(sed -n 's/^fast //p' "$scratch/tiers")
+        [ ${#options[@]} -gt 0 ] || return 0
         options+=(--exact)
-    fi
-    if [[ $tier = ci && ${#filters[@]} -eq 0 ]]; then
-        mapfile -t options < <(awk -v binary="$1" '$1 == "full" && $2 == binary { print "--skip=" $3 }' tests/check/fast_tier.txt)
+    elif [[ $tier = ci && ${#filters[@]} -eq 0 ]]; then
+        mapfile -t options < <(sed -n 's/^full /--skip=/p' "$scratch/tiers")
+        options+=(--exact)
     fi
     [[ $tier != full || $1 != kafka ]] || options+=("${second_version_tests[@]/#/--skip=}")
     case $1 in

@@ -79,7 +79,7 @@ pub fn block_on<T>(runtime: &Handle, future: impl Future<Output = T>) -> T {
 }
 
 /// The seeds that a test runs: all of them, or a sample if `TOWPATH_TEST_FEW_SEEDS` is set, as it is in the
-/// fast tier.
+/// fast tier and in CI.
 pub fn sample<I: IntoIterator>(seeds: I) -> StepBy<I::IntoIter> {
     // Tests select their variants by small remainders of the seed, and a prime step reaches each of them.
     const STEP: usize = 7;
