@@ -4,8 +4,9 @@
 # The tests of a binary share a process, and with it the Kafka clusters that are already running (src/kafka/pool.rs). A runner
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
-fast_test_limit_s=180
-# Only a hang should reach this limit. On two slow cores that they share with the unit tests, the link tests need about 35 minutes.
+# Only a hang should reach these limits. On two slow cores that it shared with other tests, one link test took 281 s.
+test_limit_s=480
+# There, all link tests together need about 35 minutes.
 binary_limit=50m
 # These tests of the binary `kafka` also exist for Kafka 4.1, so only --all runs them.
 second_version_tests=(rolled_back_on_kafka_3_9 coordinator_on_kafka_3_9 written_to_kafka_3_9 changes_of_kafka_3_9 kafka_3_9_serves)
@@ -140,14 +141,14 @@ stop_slow_test() {
             echo
             read -r _ test _ <<<"$line"
             case $line in
-            'test '*' has been running for over 60 seconds') deadlines[$test]=$((SECONDS + fast_test_limit_s - 60)) ;;
+            'test '*' has been running for over 60 seconds') deadlines[$test]=$((SECONDS + test_limit_s - 60)) ;;
             'test '*' ... '*) unset "deadlines[$test]" ;;
             esac
             line=''
         fi
         for test in "${!deadlines[@]}"; do
             [ "$SECONDS" -ge "${deadlines[$test]}" ] || continue
-            printf '\ntest %s ... FAILED: stopped after %d s\n' "$test" "$fast_test_limit_s"
+            printf '\ntest %s ... FAILED: stopped after %d s\n' "$test" "$test_limit_s"
             kill "$(<"$scratch/pid")"
             return 1
         done
