@@ -4,8 +4,8 @@
 # The tests of a binary share a process, and with it the Kafka clusters that are already running (src/kafka/pool.rs). A runner
 # with one process per test would start a JVM for each. The binary `kafka` is the test group of the JVM-heavy tests.
 
-# Only a hang should reach these limits. On two slow cores that it shared with other tests, one link test took 281 s.
-test_limit_s=480
+# Only a hang should reach these limits. On two slow, busy cores, one link test took 281 s.
+if [ "$tier" = fast ]; then test_limit_s=180; else test_limit_s=480; fi
 # There, all link tests together need about 35 minutes.
 binary_limit=50m
 # These tests of the binary `kafka` also exist for Kafka 4.1, so only --all runs them.
