@@ -220,7 +220,7 @@ impl Model {
     }
 }
 
-/// The fast tier omits the fourth step, which takes most of the time.
+/// The fast tier and CI omit the fourth step, which takes most of the time.
 fn steps_max() -> usize {
     if std::env::var_os("TOWPATH_TEST_FEW_SEEDS").is_some() { 3 } else { 4 }
 }
