@@ -1,9 +1,9 @@
 //! Limits the work that the armed moves between two clusters do at the same time. Thousands of them can become
 //! ready together, and their moves would then slow each other down until they exceed `pause_max`.
-//! For the same reason, fewer moves begin while the latest ones were slow.
+//! For the same reason, few group moves begin at first, and fewer while the latest ones were slow.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -22,6 +22,9 @@ const CHECKS_MAX: usize = 32;
 const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// During an overload, queued work takes this many slots, so that few applications are paused at a time.
 const OVERLOAD_WEIGHT: u32 = 8;
+/// Eight groups move at first. Only the end of a move shows how busy the clusters are, and by then every move that
+/// began with it has paused its application.
+const FIRST_WEIGHT: u32 = AT_ONCE_MAX as u32 / 8;
 /// Even if moves are slow for another reason than their number, four of them run at a time.
 const WEIGHT_MAX: u32 = AT_ONCE_MAX as u32 / 4;
 
@@ -42,7 +45,7 @@ impl Pacing {
             comparisons: Slots::new(env, overload, CHECKS_MAX),
             previews: Slots::new(env, overload, CHECKS_MAX),
             group_gates: Slots::new(env, overload, CHECKS_MAX),
-            group_moves: Slots::new(env, overload, AT_ONCE_MAX),
+            group_moves: Slots::for_group_moves(env, overload),
             producer_gates: Slots::new(env, overload, CHECKS_MAX),
             producer_moves: Slots::new(env, overload, AT_ONCE_MAX),
         }
@@ -57,6 +60,9 @@ pub(super) struct Slots {
     head: Mutex<()>,
     /// The slots that the next move takes, as of the latest pauses.
     weight: AtomicU32,
+    /// Until a move is slow, a moderate one also raises the number of moves. Its pause may be due to the
+    /// distance of a cluster, and would still be below `pause_max` if it doubled.
+    has_had_slow_move: AtomicBool,
 }
 
 pub(super) struct Slot<'a> {
@@ -73,7 +79,12 @@ impl Slots {
             free: Semaphore::new(count),
             head: Mutex::new(()),
             weight: AtomicU32::new(1),
+            has_had_slow_move: AtomicBool::new(false),
         }
+    }
+
+    pub fn for_group_moves(env: &Env, overload: &Arc<Overload>) -> Slots {
+        Slots { weight: AtomicU32::new(FIRST_WEIGHT), ..Slots::new(env, overload, AT_ONCE_MAX) }
     }
 
     pub async fn acquire(&self) -> Slot<'_> {
@@ -114,13 +125,17 @@ impl Slot<'_> {
     /// Halves the number of concurrent moves after a slow one, and doubles it after a fast one. Each change starts
     /// from the weight of this move, so the moves that began together cause only one.
     pub fn release(self, load: Option<Load>) {
-        let weight = &self.slots.weight;
-        match load {
-            Some(Load::Heavy) => drop(weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed)),
-            Some(Load::Light) if self.weight >= weight.load(Ordering::Relaxed) => {
-                weight.fetch_min(self.weight.div_ceil(2), Ordering::Relaxed);
-            }
-            Some(Load::Light | Load::Moderate) | None => {}
+        let Slots { weight, has_had_slow_move, .. } = self.slots;
+        let allows_more = match load {
+            Some(Load::Light) => true,
+            Some(Load::Moderate) => !has_had_slow_move.load(Ordering::Relaxed),
+            Some(Load::Heavy) | None => false,
+        };
+        if load == Some(Load::Heavy) {
+            has_had_slow_move.store(true, Ordering::Relaxed);
+            weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed);
+        } else if allows_more && self.weight >= weight.load(Ordering::Relaxed) {
+            weight.fetch_min(self.weight.div_ceil(2), Ordering::Relaxed);
         }
     }
 }
@@ -154,19 +169,32 @@ mod tests {
         assert_eq!(end_times(100, 16, Overload::active()).await, [100, 100, 200]);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn slow_moves_halve_the_next_wave_and_fast_moves_double_it() {
-        use Load::{Heavy, Light, Moderate};
-        let slots = Slots::new(&Env::seeded(1, 0), &Arc::default(), AT_ONCE_MAX);
+    /// The number of moves in each round, if all moves of a round end with its load.
+    fn round_sizes(loads: &[Load]) -> Vec<usize> {
+        let slots = Slots::for_group_moves(&Env::seeded(1, 0), &Arc::default());
         let mut sizes = Vec::new();
-        for load in [Heavy, Heavy, Moderate, Heavy, Heavy, Heavy, Light, Light, Moderate] {
-            let wave = Vec::from_iter(std::iter::from_fn(|| {
+        for load in loads {
+            let round = Vec::from_iter(std::iter::from_fn(|| {
                 tokio::task::unconstrained(slots.acquire()).now_or_never()
             }));
-            sizes.push(wave.len());
-            wave.into_iter().for_each(|slot| slot.release(Some(load)));
+            sizes.push(round.len());
+            round.into_iter().for_each(|slot| slot.release(Some(*load)));
         }
-        assert_eq!(sizes, [64, 32, 16, 16, 8, 4, 4, 8, 16]);
+        sizes
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_groups_move_until_the_first_moves_have_ended() {
+        assert_eq!(round_sizes(&[Load::Heavy; 3]), [8, 4, 4]);
+        assert_eq!(round_sizes(&[Load::Moderate; 5]), [8, 16, 32, 64, 64]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_moves_halve_the_next_round_and_fast_moves_double_it() {
+        use Load::{Heavy, Light, Moderate};
+        let loads =
+            [Light, Light, Light, Heavy, Heavy, Moderate, Heavy, Heavy, Heavy, Light, Light, Moderate];
+        assert_eq!(round_sizes(&loads), [8, 16, 32, 64, 32, 16, 16, 8, 4, 4, 8, 16]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -144,7 +144,13 @@ impl Waves {
     /// further move begins.
     async fn move_together(&self, wave: &Wave<'_>) -> Vec<CommandResult<GroupOutcome>> {
         let stopped = Arc::new(AtomicBool::new(false));
-        let slots = Arc::new(Slots::new(&self.running.link.env, &Arc::default(), AT_ONCE_MAX));
+        let env = &self.running.link.env;
+        // A dry run pauses no group.
+        let slots = Arc::new(if self.request.dry_run {
+            Slots::new(env, &Arc::default(), AT_ONCE_MAX)
+        } else {
+            Slots::for_group_moves(env, &Arc::default())
+        });
         // Separate tasks can use all cores. Dropping the set aborts them.
         let mut moving = JoinSet::new();
         for (index, group) in wave.groups.iter().enumerate() {

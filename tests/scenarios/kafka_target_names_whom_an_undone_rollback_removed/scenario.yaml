@@ -25,7 +25,7 @@ steps:
   - towpath: { run: "abort --reason enough" }
   - await_command: { name: back }
   - await_consumer: { name: t1, more: 200 }
-  - towpath: { run: "rollback views --group ranker --accept members-ready --accept orderly-stop", exit: 1, says: ["pause_max", "are redelivered: t1 at"] }
+  - towpath: { run: "rollback views --group ranker --accept members-ready --accept orderly-stop", exit: 1, says: ["raise groups[ranker].pause_max", "are redelivered: t1 at"] }
   - await_consumer: { name: t1, more: 200 }
   - finish: { load: load }
   - expect_delivered: { consumers: [s1, t1], loads: [load], renumbered: true, repeats: uncommitted }

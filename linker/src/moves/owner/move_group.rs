@@ -83,7 +83,7 @@ impl LinkedGroup {
         let outcome = executor.carry_out(next).await;
         self.target.pause_limit.set_spares_members(false);
         let results = executor.into_results();
-        *self.last_load.lock() = if results.hold_timed_out { Some(Load::Heavy) } else { results.load };
+        *self.last_load.lock() = if results.has_reached_pause_max { Some(Load::Heavy) } else { results.load };
         if request.hold_ms.is_none() && matches!(results.result, Some(MoveConclusion::Undone { .. })) {
             self.record_undone_pause(&mut run, verb, self.record().attempt);
         }

@@ -36,15 +36,7 @@ impl LinkedGroup {
             }
             (Ok(()), Some(MoveConclusion::Undone { reason })) => {
                 let problem = format!("{verb} of {} was undone: {reason}", self.group.name);
-                let aborted = run.aborted().is_some();
-                let fix = match aborted {
-                    true => "no action is needed; the group has not moved",
-                    false if self.group.is_streams() && results.hold_timed_out => {
-                        "the group has not moved; a stream thread was busy, missed a SyncGroup response during the stop, or has ended \
-                         and is still a member: wait for its session.timeout.ms or raise pause_max, then run the command again"
-                    }
-                    false => "the group has not moved; resolve the error above, then run the command again",
-                };
+                let fix = self.fix_after_undo(run, results);
                 (exit::FAILED, Some(Problem::new(problem, fix)), MoveResult::Undone)
             }
             (Ok(()), None) => (
@@ -110,6 +102,24 @@ impl LinkedGroup {
             gates: results.preflight.report().cloned(),
             recovery_sheet: (result == MoveResult::Moved)
                 .then(|| self.recovery_sheet(verb, &record.finals, &results.unmoved)),
+        }
+    }
+
+    fn fix_after_undo(&self, run: &Run, results: &StepResults) -> String {
+        if run.aborted().is_some() {
+            "no action is needed; the group has not moved".into()
+        } else if self.group.is_streams() && results.hold_timed_out {
+            "the group has not moved; a stream thread was busy, missed a SyncGroup response during the stop, or has ended \
+             and is still a member: wait for its session.timeout.ms or raise pause_max, then run the command again"
+                .into()
+        } else if results.has_reached_pause_max {
+            format!(
+                "the group has not moved; run the command again when its members and the clusters are less busy, or raise \
+                 groups[{}].pause_max",
+                self.group.name
+            )
+        } else {
+            "the group has not moved; resolve the error above, then run the command again".into()
         }
     }
 

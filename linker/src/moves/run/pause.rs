@@ -29,7 +29,7 @@ impl LastDelivery {
 }
 
 /// How much of `pause_max` a move needed after the members had stopped. That part of the pause grows with the
-/// number of concurrent moves, while the time until the members stop depends mostly on the application. A stop
+/// number of concurrent moves, while the time until the members stop depends mostly on the application. A move
 /// that reaches `pause_max` counts as heavy nevertheless, because an overload may have caused it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Load {

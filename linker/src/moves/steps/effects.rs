@@ -36,6 +36,8 @@ pub struct StepResults {
     pub stopped_at_target: StoppedAtTarget,
     /// Whether the members had not stopped when the pause reached `pause_max`.
     pub hold_timed_out: bool,
+    /// Whether `pause_max` interrupted any step.
+    pub has_reached_pause_max: bool,
     /// Whether a drill's hold has lasted as long as requested.
     pub has_held_for_drill: bool,
     pub redelivery: Option<Redelivery>,
@@ -61,6 +63,12 @@ impl StepResults {
     pub(super) fn new(preflight: Preflight) -> StepResults {
         StepResults { preflight, ..StepResults::default() }
     }
+
+    /// Returns the event that ends the move.
+    pub(super) fn interrupted_by(&mut self, interrupt: &Interrupt) -> Event {
+        self.has_reached_pause_max |= matches!(interrupt, Interrupt::PauseTooLong(_));
+        interrupt.event()
+    }
 }
 
 impl Executor<'_> {
@@ -75,7 +83,7 @@ impl Executor<'_> {
             Err(StepError::Interrupted(interrupt)) => {
                 self.results.hold_timed_out =
                     record.state == GroupState::Fencing && matches!(interrupt, Interrupt::PauseTooLong(_));
-                Ok(Some(interrupt.event()))
+                Ok(Some(self.results.interrupted_by(&interrupt)))
             }
             Err(StepError::Failed(error)) => Err(error),
         }

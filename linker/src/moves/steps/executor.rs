@@ -191,7 +191,7 @@ impl<'a> Executor<'a> {
                 return Err(stopping());
             }
             if let Some(interrupt) = self.run.interrupt(record.state) {
-                return Ok(Some(interrupt.event()));
+                return Ok(Some(self.results.interrupted_by(&interrupt)));
             }
             failpoint::pass(record.verb, Edge::Before, Point::Effect(*effect));
             let performed = self.perform(record, *effect).await;
