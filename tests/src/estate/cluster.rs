@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::future::{FutureExt, ready};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -26,7 +26,7 @@ use kafka_protocol::messages::{
     OffsetFetchResponse, ProduceRequest, ProduceResponse, ProducerId, ResponseHeader, TopicName,
     WriteTxnMarkersRequest,
 };
-use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -303,6 +303,8 @@ impl Hooks for Relay {
         if is_produce && matches!(connection.client.peek(&mut [0]).now_or_never(), Some(Ok(1))) {
             self.rules.lock().pipelined_produces += 1;
         }
+        let has_removed_batches = api == Some(ApiKey::Fetch) && !self.rules.lock().compacted.is_empty();
+        let request = if has_removed_batches { enlarged_fetch(&head, &request)? } else { request };
         connection.broker.send(request).await?;
         if is_concurrent && self.loses_response() {
             connection.broker.receive().await?;
@@ -598,6 +600,20 @@ impl Relay {
             _ => Ok(frame),
         }
     }
+}
+
+/// Kafka returns the next remaining batch, however small a fetch is. So the broker's response must not end with
+/// the batches that [`Rules::compacted`] removes from it.
+fn enlarged_fetch(head: &RequestHead, request: &Bytes) -> Result<Bytes> {
+    const BYTES_MIN: i32 = 64 << 10;
+    let mut fetch = FetchRequest::decode(&mut request.slice(head.body_start..), head.api_version)?;
+    fetch.max_bytes = fetch.max_bytes.max(BYTES_MIN);
+    for partition in fetch.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        partition.partition_max_bytes = partition.partition_max_bytes.max(BYTES_MIN);
+    }
+    let mut enlarged = BytesMut::from(&request[..head.body_start]);
+    fetch.encode(&mut enlarged, head.api_version)?;
+    Ok(enlarged.freeze())
 }
 
 fn has_ended_transaction(mut frame: Bytes, version: i16) -> Result<bool> {
