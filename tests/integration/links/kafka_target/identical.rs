@@ -327,8 +327,8 @@ async fn a_throttled_filling_resumes_after_a_restart_and_follows_the_retention_o
 }
 
 /// Adds the topic to a plan whose producers have moved, and returns while the target throttles the filling.
-async fn joined_after_the_producer_cutover() -> Estate {
-    let estate = starting_at(1_000, &[]).await;
+async fn joined_after_the_producer_cutover(start: i64) -> Estate {
+    let estate = starting_at(start, &[]).await;
     create_topic(&estate.source.client, NewTopic::new("visits", 1)).await.unwrap();
     let link_topics = async |topics: &str| {
         let plan =
@@ -349,7 +349,7 @@ async fn joined_after_the_producer_cutover() -> Estate {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_that_joins_after_the_producer_cutover_is_filled() {
-    let estate = joined_after_the_producer_cutover().await;
+    let estate = joined_after_the_producer_cutover(1_000).await;
     let dry_run = Request { dry_run: true, ..request().allowing(Risk::NoStop) };
     assert_fails_with(
         &estate.service.complete_family(FAMILY, &dry_run).await.unwrap().ended().await,
@@ -365,7 +365,8 @@ async fn a_topic_that_joins_after_the_producer_cutover_is_filled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_producer_that_has_moved_ends_the_filling_and_loses_no_record() {
-    let estate = joined_after_the_producer_cutover().await;
+    // The rest of the gap is padded with one empty transaction for each offset.
+    let estate = joined_after_the_producer_cutover(100).await;
     produce(&estate.target.client, &partition(), 1).await.unwrap();
     let estate = estate.restarted().await;
     alarm(&estate, "the offsets of views-0 differ").await;
@@ -379,7 +380,7 @@ async fn a_producer_that_has_moved_ends_the_filling_and_loses_no_record() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_filler_follows_a_record_that_was_written_between_two_steps() {
-    let estate = joined_after_the_producer_cutover().await;
+    let estate = joined_after_the_producer_cutover(1_000).await;
     let step = estate.target.pause_requests(ApiKey::AddPartitionsToTxn);
     let estate = estate.restarted().await;
     step.await_first().await;
@@ -392,7 +393,7 @@ async fn no_filler_follows_a_record_that_was_written_between_two_steps() {
 
 /// Returns the paused request with one filler, and the offset of the record that has overtaken that request.
 async fn overtaken_filler() -> (Estate, PausedRequests, i64) {
-    let estate = joined_after_the_producer_cutover().await;
+    let estate = joined_after_the_producer_cutover(1_000).await;
     let step = estate.target.pause_requests(ApiKey::AddPartitionsToTxn);
     let estate = estate.restarted().await;
     step.await_first().await;
