@@ -60,8 +60,7 @@ pub(super) struct Slots {
     head: Mutex<()>,
     /// The slots that the next move takes, as of the latest pauses.
     weight: AtomicU32,
-    /// Until a move is slow, a moderate one also raises the number of moves. Its pause may be due to the
-    /// distance of a cluster, and would still be below `pause_max` if it doubled.
+    /// The number of moves rises faster until one has been slow.
     has_had_slow_move: AtomicBool,
 }
 
@@ -126,16 +125,20 @@ impl Slot<'_> {
     /// from the weight of this move, so the moves that began together cause only one.
     pub fn release(self, load: Option<Load>) {
         let Slots { weight, has_had_slow_move, .. } = self.slots;
-        let allows_more = match load {
-            Some(Load::Light) => true,
-            Some(Load::Moderate) => !has_had_slow_move.load(Ordering::Relaxed),
-            Some(Load::Heavy) | None => false,
+        let lower_weight = match (load, has_had_slow_move.load(Ordering::Relaxed)) {
+            (Some(Load::Heavy), _) => {
+                has_had_slow_move.store(true, Ordering::Relaxed);
+                weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed);
+                return;
+            }
+            // Moves that begin together share their requests, and they would not after several doublings.
+            (Some(Load::Light), false) => 1,
+            // The distance of a cluster may be the cause, and twice this pause is still below `pause_max`.
+            (Some(Load::Moderate), false) | (Some(Load::Light), true) => self.weight.div_ceil(2),
+            (Some(Load::Moderate), true) | (None, _) => return,
         };
-        if load == Some(Load::Heavy) {
-            has_had_slow_move.store(true, Ordering::Relaxed);
-            weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed);
-        } else if allows_more && self.weight >= weight.load(Ordering::Relaxed) {
-            weight.fetch_min(self.weight.div_ceil(2), Ordering::Relaxed);
+        if self.weight >= weight.load(Ordering::Relaxed) {
+            weight.fetch_min(lower_weight, Ordering::Relaxed);
         }
     }
 }
@@ -187,14 +190,14 @@ mod tests {
     async fn few_groups_move_until_the_first_moves_have_ended() {
         assert_eq!(round_sizes(&[Load::Heavy; 3]), [8, 4, 4]);
         assert_eq!(round_sizes(&[Load::Moderate; 5]), [8, 16, 32, 64, 64]);
+        assert_eq!(round_sizes(&[Load::Light; 3]), [8, 64, 64]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_moves_halve_the_next_round_and_fast_moves_double_it() {
         use Load::{Heavy, Light, Moderate};
-        let loads =
-            [Light, Light, Light, Heavy, Heavy, Moderate, Heavy, Heavy, Heavy, Light, Light, Moderate];
-        assert_eq!(round_sizes(&loads), [8, 16, 32, 64, 32, 16, 16, 8, 4, 4, 8, 16]);
+        let loads = [Light, Heavy, Heavy, Moderate, Heavy, Heavy, Heavy, Light, Light, Moderate];
+        assert_eq!(round_sizes(&loads), [8, 64, 32, 16, 16, 8, 4, 4, 8, 16]);
     }
 
     #[tokio::test(start_paused = true)]
