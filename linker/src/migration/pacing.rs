@@ -1,9 +1,9 @@
 //! Limits the work that the armed moves between two clusters do at the same time. Thousands of them can become
 //! ready together, and their moves would then slow each other down until they exceed `pause_max`.
-//! For the same reason, few group moves begin at first, and fewer while the latest ones were slow.
+//! For the same reason, fewer moves begin while the latest ones were slow.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -22,9 +22,6 @@ const CHECKS_MAX: usize = 32;
 const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// During an overload, queued work takes this many slots, so that few applications are paused at a time.
 const OVERLOAD_WEIGHT: u32 = 8;
-/// Eight groups move at first. Only the end of a move shows how busy the clusters are, and by then every move that
-/// began with it has paused its application.
-const FIRST_WEIGHT: u32 = AT_ONCE_MAX as u32 / 8;
 /// Even if moves are slow for another reason than their number, four of them run at a time.
 const WEIGHT_MAX: u32 = AT_ONCE_MAX as u32 / 4;
 
@@ -45,7 +42,7 @@ impl Pacing {
             comparisons: Slots::new(env, overload, CHECKS_MAX),
             previews: Slots::new(env, overload, CHECKS_MAX),
             group_gates: Slots::new(env, overload, CHECKS_MAX),
-            group_moves: Slots::for_group_moves(env, overload),
+            group_moves: Slots::new(env, overload, AT_ONCE_MAX),
             producer_gates: Slots::new(env, overload, CHECKS_MAX),
             producer_moves: Slots::new(env, overload, AT_ONCE_MAX),
         }
@@ -60,8 +57,6 @@ pub(super) struct Slots {
     head: Mutex<()>,
     /// The slots that the next move takes, as of the latest pauses.
     weight: AtomicU32,
-    /// The number of moves rises faster until one has been slow.
-    has_had_slow_move: AtomicBool,
 }
 
 pub(super) struct Slot<'a> {
@@ -78,12 +73,17 @@ impl Slots {
             free: Semaphore::new(count),
             head: Mutex::new(()),
             weight: AtomicU32::new(1),
-            has_had_slow_move: AtomicBool::new(false),
         }
     }
 
-    pub fn for_group_moves(env: &Env, overload: &Arc<Overload>) -> Slots {
-        Slots { weight: AtomicU32::new(FIRST_WEIGHT), ..Slots::new(env, overload, AT_ONCE_MAX) }
+    /// For the moves that follow a few first ones, of which the slowest had this load.
+    pub fn after_first_moves(env: &Env, load: Option<Load>) -> Slots {
+        let weight = match load {
+            Some(Load::Light) | None => 1,
+            Some(Load::Moderate) => WEIGHT_MAX / 4,
+            Some(Load::Heavy) => WEIGHT_MAX,
+        };
+        Slots { weight: AtomicU32::new(weight), ..Slots::new(env, &Arc::default(), AT_ONCE_MAX) }
     }
 
     pub async fn acquire(&self) -> Slot<'_> {
@@ -124,21 +124,13 @@ impl Slot<'_> {
     /// Halves the number of concurrent moves after a slow one, and doubles it after a fast one. Each change starts
     /// from the weight of this move, so the moves that began together cause only one.
     pub fn release(self, load: Option<Load>) {
-        let Slots { weight, has_had_slow_move, .. } = self.slots;
-        let lower_weight = match (load, has_had_slow_move.load(Ordering::Relaxed)) {
-            (Some(Load::Heavy), _) => {
-                has_had_slow_move.store(true, Ordering::Relaxed);
-                weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed);
-                return;
+        let weight = &self.slots.weight;
+        match load {
+            Some(Load::Heavy) => drop(weight.fetch_max(WEIGHT_MAX.min(2 * self.weight), Ordering::Relaxed)),
+            Some(Load::Light) if self.weight >= weight.load(Ordering::Relaxed) => {
+                weight.fetch_min(self.weight.div_ceil(2), Ordering::Relaxed);
             }
-            // Moves that begin together share their requests, and they would not after several doublings.
-            (Some(Load::Light), false) => 1,
-            // The distance of a cluster may be the cause, and twice this pause is still below `pause_max`.
-            (Some(Load::Moderate), false) | (Some(Load::Light), true) => self.weight.div_ceil(2),
-            (Some(Load::Moderate), true) | (None, _) => return,
-        };
-        if self.weight >= weight.load(Ordering::Relaxed) {
-            weight.fetch_min(lower_weight, Ordering::Relaxed);
+            Some(Load::Light | Load::Moderate) | None => {}
         }
     }
 }
@@ -172,32 +164,28 @@ mod tests {
         assert_eq!(end_times(100, 16, Overload::active()).await, [100, 100, 200]);
     }
 
-    /// The number of moves in each round, if all moves of a round end with its load.
-    fn round_sizes(loads: &[Load]) -> Vec<usize> {
-        let slots = Slots::for_group_moves(&Env::seeded(1, 0), &Arc::default());
+    #[tokio::test(start_paused = true)]
+    async fn slow_moves_halve_the_next_wave_and_fast_moves_double_it() {
+        use Load::{Heavy, Light, Moderate};
+        let slots = Slots::new(&Env::seeded(1, 0), &Arc::default(), AT_ONCE_MAX);
         let mut sizes = Vec::new();
-        for load in loads {
-            let round = Vec::from_iter(std::iter::from_fn(|| {
+        for load in [Heavy, Heavy, Moderate, Heavy, Heavy, Heavy, Light, Light, Moderate] {
+            let wave = Vec::from_iter(std::iter::from_fn(|| {
                 tokio::task::unconstrained(slots.acquire()).now_or_never()
             }));
-            sizes.push(round.len());
-            round.into_iter().for_each(|slot| slot.release(Some(*load)));
+            sizes.push(wave.len());
+            wave.into_iter().for_each(|slot| slot.release(Some(load)));
         }
-        sizes
+        assert_eq!(sizes, [64, 32, 16, 16, 8, 4, 4, 8, 16]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn few_groups_move_until_the_first_moves_have_ended() {
-        assert_eq!(round_sizes(&[Load::Heavy; 3]), [8, 4, 4]);
-        assert_eq!(round_sizes(&[Load::Moderate; 5]), [8, 16, 32, 64, 64]);
-        assert_eq!(round_sizes(&[Load::Light; 3]), [8, 64, 64]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn slow_moves_halve_the_next_round_and_fast_moves_double_it() {
-        use Load::{Heavy, Light, Moderate};
-        let loads = [Light, Heavy, Heavy, Moderate, Heavy, Heavy, Heavy, Light, Light, Moderate];
-        assert_eq!(round_sizes(&loads), [8, 64, 32, 16, 16, 8, 4, 4, 8, 16]);
+    async fn the_load_of_the_first_moves_limits_the_next_ones() {
+        for (load, size) in [(Load::Light, 64), (Load::Moderate, 16), (Load::Heavy, 4)] {
+            let slots = Slots::after_first_moves(&Env::seeded(1, 0), Some(load));
+            let next = || tokio::task::unconstrained(slots.acquire()).now_or_never();
+            assert_eq!(Vec::from_iter(std::iter::from_fn(next)).len(), size);
+        }
     }
 
     #[tokio::test(start_paused = true)]

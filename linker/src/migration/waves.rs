@@ -15,7 +15,7 @@ use towpath_api::outcome::{GroupOutcome, MovesOutcome};
 use towpath_api::{Outcome, Progress, Request, exit};
 use towpath_linker_base::operation::{CommandResult, Operation, Scope};
 use towpath_linker_base::state::Armed;
-use towpath_plans::transition::{GroupState, MoveKind};
+use towpath_plans::transition::{GroupMove, GroupState, MoveKind};
 use towpath_plans::waves::{self, Wave};
 
 use super::pacing::Slots;
@@ -24,6 +24,9 @@ use crate::family::Running;
 /// The maximum number of groups that move concurrently. Each may need a connection while its coordinator
 /// delays a join.
 pub(super) const AT_ONCE_MAX: usize = 64;
+/// The groups of a wave that move before its others. Only the end of a move shows how busy the clusters are, and by
+/// then every move that began with it has paused its application.
+const FIRST_MOVES: usize = 8;
 const FIRST_POLLS_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Waves {
@@ -133,54 +136,65 @@ impl Waves {
 
     /// Whether each group of the wave is already on the move's destination.
     fn is_done(&self, wave: &Wave<'_>) -> bool {
-        let movers = wave.groups.iter().filter_map(|group| self.running.movers.get(&group.name));
-        movers.map(|mover| mover.record()).all(|record| match self.verb {
+        let mut movers = wave.groups.iter().filter_map(|group| self.running.movers.get(&group.name));
+        movers.all(|mover| self.has_arrived(&mover.record()))
+    }
+
+    fn has_arrived(&self, record: &GroupMove) -> bool {
+        match self.verb {
             MoveKind::Cutover => record.is_moved(None) || record.state == GroupState::Completed,
             MoveKind::Rollback => record.state == GroupState::OnSource,
-        })
+        }
     }
 
     /// Moves the wave's groups concurrently, and returns the results in the wave's order. After a failure, no
     /// further move begins.
     async fn move_together(&self, wave: &Wave<'_>) -> Vec<CommandResult<GroupOutcome>> {
+        let movers = wave.groups.iter().filter_map(|group| self.running.movers.get(&group.name).cloned());
+        let movers = Vec::from_iter(movers);
+        let total = movers.len() as u64;
+        // A dry run pauses no group, and neither does the repetition of a move.
+        let mut pausing = (0..movers.len())
+            .filter(|index| !self.request.dry_run && !self.has_arrived(&movers[*index].record()));
+        let first_count = pausing.nth(FIRST_MOVES).unwrap_or(movers.len());
+        let (first, others) = movers.split_at(first_count);
         let stopped = Arc::new(AtomicBool::new(false));
-        let env = &self.running.link.env;
-        // A dry run pauses no group.
-        let slots = Arc::new(if self.request.dry_run {
-            Slots::new(env, &Arc::default(), AT_ONCE_MAX)
-        } else {
-            Slots::for_group_moves(env, &Arc::default())
-        });
-        // Separate tasks can use all cores. Dropping the set aborts them.
-        let mut moving = JoinSet::new();
-        for (index, group) in wave.groups.iter().enumerate() {
-            let Some(mover) = self.running.movers.get(&group.name).cloned() else { continue };
-            let (verb, request, operation) = (self.verb, self.request.clone(), self.operation.clone());
-            let (places, slots, stopped) = (self.places.clone(), slots.clone(), stopped.clone());
-            moving.spawn(async move {
-                let _place = places.acquire().await;
-                let mut slot = slots.acquire().await;
-                if stopped.load(Ordering::Relaxed) {
-                    return None;
-                }
-                let result = slot.run(Box::pin(mover.execute(verb, &request, &operation))).await;
-                stopped.fetch_or(result.exit_code != exit::DONE, Ordering::Relaxed);
-                slot.release(mover.take_load());
-                Some((index, result))
-            });
-        }
-        let total = moving.len() as u64;
         let mut results = Vec::new();
-        while let Some(ended) = moving.join_next().await {
-            match ended {
-                Ok(ended) => results.extend(ended),
-                // As if the operation itself had panicked: the service stops.
-                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                Err(_) => {}
+        let mut highest_load = None;
+        for (first_index, movers) in [(0, first), (first_count, others)] {
+            let slots = Arc::new(Slots::after_first_moves(&self.running.link.env, highest_load));
+            // Separate tasks can use all cores. Dropping the set aborts them.
+            let mut moving = JoinSet::new();
+            for (index, mover) in (first_index..).zip(movers.iter().cloned()) {
+                let (verb, request, operation) = (self.verb, self.request.clone(), self.operation.clone());
+                let (places, slots, stopped) = (self.places.clone(), slots.clone(), stopped.clone());
+                moving.spawn(async move {
+                    let _place = places.acquire().await;
+                    let mut slot = slots.acquire().await;
+                    if stopped.load(Ordering::Relaxed) {
+                        return None;
+                    }
+                    let result = slot.run(Box::pin(mover.execute(verb, &request, &operation))).await;
+                    stopped.fetch_or(result.exit_code != exit::DONE, Ordering::Relaxed);
+                    let load = mover.take_load();
+                    slot.release(load);
+                    Some((index, result, load))
+                });
             }
-            if total > 1 {
-                let (what, done) = ("groups of the wave".to_owned(), results.len() as u64);
-                self.operation.progress(Some(Progress { what, done, total }));
+            while let Some(ended) = moving.join_next().await {
+                match ended {
+                    Ok(Some((index, result, load))) => {
+                        results.push((index, result));
+                        highest_load = highest_load.max(load);
+                    }
+                    // As if the operation itself had panicked: the service stops.
+                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                    Ok(None) | Err(_) => {}
+                }
+                if total > 1 {
+                    let (what, done) = ("groups of the wave".to_owned(), results.len() as u64);
+                    self.operation.progress(Some(Progress { what, done, total }));
+                }
             }
         }
         self.operation.progress(None);
