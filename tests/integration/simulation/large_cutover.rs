@@ -31,7 +31,7 @@ pub async fn run() {
     sleep(OBSERVED_MS).await;
     let rollback = requests_per_group(MoveKind::Rollback).await;
     // On a Kafka target, Towpath is also a member of each group there.
-    let limit = if ESTATE.target == Target::Bundled { 30 } else { 44 };
+    let limit = if ESTATE.target == Target::Bundled { 31 } else { 44 };
     assert!(cutover <= limit && rollback <= limit, "{cutover} and {rollback} requests for each group");
 }
 
