@@ -5,7 +5,7 @@
 //! owners redeploy in any order, so each group requests a [`Waves::place`] when it is ready.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -20,6 +20,7 @@ use towpath_plans::waves::{self, Wave};
 
 use super::pacing::Slots;
 use crate::family::Running;
+use crate::moves::Load;
 
 /// The maximum number of groups that move concurrently. Each may need a connection while its coordinator
 /// delays a join.
@@ -148,7 +149,8 @@ impl Waves {
     }
 
     /// Moves the wave's groups concurrently, and returns the results in the wave's order. After a failure, no
-    /// further move begins.
+    /// move begins except those of the first [`AT_ONCE_MAX`] groups, so that one blocked group does not hold back
+    /// the rollback of a small family. If the failed move was slow, none begins.
     async fn move_together(&self, wave: &Wave<'_>) -> Vec<CommandResult<GroupOutcome>> {
         let movers = wave.groups.iter().filter_map(|group| self.running.movers.get(&group.name).cloned());
         let movers = Vec::from_iter(movers);
@@ -158,7 +160,7 @@ impl Waves {
             .filter(|index| !self.request.dry_run && !self.has_arrived(&movers[*index].record()));
         let first_count = pausing.nth(FIRST_MOVES).unwrap_or(movers.len());
         let (first, others) = movers.split_at(first_count);
-        let stopped = Arc::new(AtomicBool::new(false));
+        let skipped_from = Arc::new(AtomicUsize::new(usize::MAX));
         let mut results = Vec::new();
         let mut highest_load = None;
         for (first_index, movers) in [(0, first), (first_count, others)] {
@@ -167,16 +169,20 @@ impl Waves {
             let mut moving = JoinSet::new();
             for (index, mover) in (first_index..).zip(movers.iter().cloned()) {
                 let (verb, request, operation) = (self.verb, self.request.clone(), self.operation.clone());
-                let (places, slots, stopped) = (self.places.clone(), slots.clone(), stopped.clone());
+                let (places, slots, skipped_from) =
+                    (self.places.clone(), slots.clone(), skipped_from.clone());
                 moving.spawn(async move {
                     let _place = places.acquire().await;
                     let mut slot = slots.acquire().await;
-                    if stopped.load(Ordering::Relaxed) {
+                    if index >= skipped_from.load(Ordering::Relaxed) {
                         return None;
                     }
                     let result = slot.run(Box::pin(mover.execute(verb, &request, &operation))).await;
-                    stopped.fetch_or(result.exit_code != exit::DONE, Ordering::Relaxed);
                     let load = mover.take_load();
+                    if result.exit_code != exit::DONE {
+                        let from = if load == Some(Load::Heavy) { 0 } else { AT_ONCE_MAX };
+                        skipped_from.fetch_min(from, Ordering::Relaxed);
+                    }
                     slot.release(load);
                     Some((index, result, load))
                 });

@@ -17,6 +17,7 @@ mod identical;
 mod late_requests;
 mod leftovers;
 mod loss;
+mod many_groups;
 pub mod member;
 mod mirror_maker;
 mod owners;
