@@ -116,12 +116,11 @@ class Pod(threading.Thread):
         if source := volume.get("configMap"):
             files = self.cluster.request("GET", f"configmaps/{source['name']}")["data"]
         elif source := volume.get("secret"):
-            data = self.cluster.request("GET", f"secrets/{source['secretName']}")["data"]
-            files = {name: base64.b64decode(value).decode() for name, value in data.items()}
+            files = self.secret_files(source["secretName"])
         elif source := volume.get("projected"):
-            path = f"serviceaccounts/{self.spec['serviceAccountName']}/token"
-            token = self.cluster.request("POST", path, {"spec": {}})["status"]["token"]
-            files = {"token": token, "namespace": NAMESPACE, "ca.crt": Path("ca.crt").read_text()}
+            # As in Kubernetes, a later source replaces the files of an earlier one.
+            for projection in source["sources"]:
+                files.update(self.projected_files(projection))
         for name, text in files.items():
             assert source
             (folder / name).write_text(text)
@@ -129,12 +128,31 @@ class Pod(threading.Thread):
             os.chown(folder / name, 0, self.spec["securityContext"].get("fsGroup", 0))
         return folder
 
-    def execute(self, container: Json) -> subprocess.Popen[bytes]:
+    def secret_files(self, secret: str) -> dict[str, str]:
+        data = self.cluster.request("GET", f"secrets/{secret}")["data"]
+        return {name: base64.b64decode(value).decode() for name, value in data.items()}
+
+    def projected_files(self, projection: Json) -> dict[str, str]:
+        if source := projection.get("secret"):
+            return self.secret_files(source["name"])
+        if source := projection.get("downwardAPI"):
+            return {item["path"]: self.field(item["fieldRef"]) for item in source["items"]}
+        if source := projection.get("serviceAccountToken"):
+            path = f"serviceaccounts/{self.spec['serviceAccountName']}/token"
+            return {source["path"]: self.cluster.request("POST", path, {"spec": {}})["status"]["token"]}
+        assert projection.get("configMap", {}).get("name") == "kube-root-ca.crt", f"cannot project {projection}"
+        return {"ca.crt": Path("ca.crt").read_text()}
+
+    def field(self, reference: Json) -> str:
         fields = {f"metadata.labels['{name}']": value for name, value in self.metadata["labels"].items()}
         fields["metadata.name"] = self.name
+        fields["metadata.namespace"] = NAMESPACE
+        return fields[reference["fieldPath"]]
+
+    def execute(self, container: Json) -> subprocess.Popen[bytes]:
         env = dict(variable.split("=", 1) for variable in self.image["Env"])
         for variable in container.get("env", []):
-            env[variable["name"]] = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            env[variable["name"]] = variable.get("value") or self.field(variable["valueFrom"]["fieldRef"])
         command = container.get("command", self.image["Entrypoint"]) + container.get("args", [])
         command = [re.sub(r"\$\((\w+)\)", lambda found: env.get(found[1], found[0]), word) for word in command]
 

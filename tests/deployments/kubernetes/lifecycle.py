@@ -142,6 +142,19 @@ def upgrade(kubelet: Kubelet, chart: Path, values: Json) -> None:
     )
 
 
+def check_secrets(kubelet: Kubelet) -> None:
+    """The main Secret has the keys of all components, and a pod must get only those of its own."""
+    values = {file.read_text(): file.name for file in Path("secrets").iterdir()}
+    expected = {
+        "broker": {"admin.password", "broker.password", "towpath.password"},
+        "linker-shop": {"approver.token", "operator.token", "signing.key", "towpath.password"},
+    }
+    for component, names in expected.items():
+        mounted = {file.read_text() for pod in kubelet.ready(component) for file in pod.volumes["secrets"].iterdir()}
+        found = {name for value, name in values.items() if value in mounted}
+        claim(f"the pods of {component} have only their own secrets", found == names, found)
+
+
 def link(cluster: Cluster, linker: str, family: str) -> None:
     run("kcat", "-P", "-b", SOURCE, "-t", family, stdin="first\n")
     plan = f"{family}.yaml"
@@ -197,6 +210,7 @@ def main(folder: Path, image: Path, chart: Path, previous_chart: Path) -> None:
     upgrade(kubelet, chart, values)
     link(cluster, "linker", "views")
     link(cluster, "linker-shop", "carts")
+    check_secrets(kubelet)
     fail_over(cluster, kubelet, "linker-shop", "carts")
     roll_back(kubelet, chart, values)
     change = ["helm", "upgrade", "t", str(chart), "--reuse-values", "--set=store=s3://estate/other"]
