@@ -1,7 +1,7 @@
 //! A cluster of franz-go's kfake, an implementation of the Kafka protocol that shares no code with Apache
 //! Kafka or Towpath.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -25,9 +25,11 @@ pub struct Kfake {
 }
 
 impl Kfake {
+    /// Compiles the program, unless the cache has it, and returns its path.
+    ///
     /// # Errors
-    /// Go is missing, or the cluster does not start.
-    pub async fn start(log: &Path) -> Result<Kfake> {
+    /// Go is missing, or the build fails.
+    pub async fn prepare() -> Result<PathBuf> {
         let built = cache::part(&format!("kfake/{}", cache::fingerprint(&FILES)), async |folder| {
             for (name, text) in FILES {
                 std::fs::write(folder.join(name), text)?;
@@ -37,8 +39,14 @@ impl Kfake {
             output_of("go build", command, cache::FETCH_MAX).await.context("fix: install Go").map(drop)
         })
         .await?;
+        Ok(built.join("kfake"))
+    }
+
+    /// # Errors
+    /// The program cannot be compiled, or the cluster does not start.
+    pub async fn start(log: &Path) -> Result<Kfake> {
+        let mut command = Command::new(Kfake::prepare().await?);
         let ports = [Port::reserve()?, Port::reserve()?, Port::reserve()?];
-        let mut command = Command::new(built.join("kfake"));
         command.args(ports.iter().map(|port| port.number().to_string()));
         let mut process = Process::spawn("kfake", command, &Output::File(log.to_owned()))?;
         wait::until("kfake to listen", START_MAX, async || {

@@ -10,6 +10,7 @@ use crate::cache;
 use crate::clients::ClientKind;
 use crate::clients::applications::{Library, select};
 use crate::kafka::{Kafka, Release};
+use crate::kfake::Kfake;
 use crate::prerequisites::{JVM, PYTHON_VENV};
 
 /// The programs and downloads of one case.
@@ -21,6 +22,7 @@ pub(super) struct Needs {
     libraries: BTreeSet<&'static Library>,
     /// Versions of Apache Kafka that run as servers.
     servers: BTreeSet<String>,
+    has_kfake: bool,
     /// Versions of Apache Kafka whose command-line tools run.
     tools: BTreeSet<String>,
     processors: BTreeSet<crate::java_program::Program>,
@@ -34,9 +36,7 @@ impl Needs {
             if let Node::Kafka { version, .. } = node {
                 needs.servers.insert(version.clone());
             }
-            if let Node::Kfake = node {
-                needs.declared.push("go".to_owned());
-            }
+            needs.has_kfake |= matches!(node, Node::Kfake);
             if let Node::Managed(_) = node {
                 needs.servers.insert(crate::managed::VERSION.to_owned());
             }
@@ -99,6 +99,9 @@ impl Needs {
         if self.has_jvm() {
             programs.extend(JVM);
         }
+        if self.has_kfake {
+            programs.insert("go");
+        }
         programs.extend(self.servers.iter().filter_map(|version| Release::of(version).installer()));
         for client in &self.clients {
             match client {
@@ -116,6 +119,9 @@ impl Needs {
     pub(super) async fn prepare(&self) -> Result<()> {
         for version in &self.servers {
             Kafka::prepare(version).await?;
+        }
+        if self.has_kfake {
+            Kfake::prepare().await?;
         }
         for version in &self.tools {
             cache::kafka_jars(version).await?;
