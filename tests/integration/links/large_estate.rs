@@ -40,7 +40,8 @@ fn objects(folder: &Path) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_groups_of_a_wave_share_the_observations_of_their_gates_and_their_store_writes() {
-    for count in [16, 32] {
+    // The first eight groups of a wave move before the others, so a smaller wave shares few writes.
+    for count in [32, 64] {
         let folder = tempfile::tempdir().unwrap();
         let listen = ([127, 0, 0, 1], 0).into();
         let data = folder.path().join("source");
