@@ -40,8 +40,8 @@ fn objects(folder: &Path) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_groups_of_a_wave_share_the_observations_of_their_gates_and_their_store_writes() {
-    // The first eight groups of a wave move before the others, so a smaller wave shares few writes.
-    for count in [32, 64] {
+    // A group that moves alone needs about twelve writes. The first eight groups share theirs only with each other.
+    for (count, writes_per_group) in [(16, 11), (32, 9)] {
         let folder = tempfile::tempdir().unwrap();
         let listen = ([127, 0, 0, 1], 0).into();
         let data = folder.path().join("source");
@@ -94,8 +94,7 @@ async fn the_groups_of_a_wave_share_the_observations_of_their_gates_and_their_st
         let ended = cutover.ended().await;
         assert_eq!(ended.exit_code, Some(exit::DONE), "{:?}", ended.problem);
         let writes = count_writes() - before;
-        // A group that moves alone needs about twelve.
-        assert!((1..9 * count).contains(&writes), "{writes} store writes for {count} groups");
+        assert!((1..writes_per_group * count).contains(&writes), "{writes} store writes for {count} groups");
         drop(running);
         sides.stop().await;
     }
