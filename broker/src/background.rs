@@ -1,6 +1,8 @@
 //! The broker's background tasks. If one panics, the broker must stop: nothing would be uploaded any more, or
 //! no timer would fire. What it acknowledged is safe in its WAL.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -94,6 +96,24 @@ impl Background {
     pub async fn ended(&self) {
         self.tasks.close();
         self.tasks.wait().await;
+    }
+}
+
+/// As `tokio::time::timeout`, but a freeze of this process uses at most one step of the limit. An ordinary timeout
+/// would expire at the end of a freeze, before `work` has had a chance to continue. `None`: the limit has passed.
+pub async fn timeout_while_running<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    const STEP: Duration = Duration::from_millis(250);
+    let mut work = std::pin::pin!(work);
+    let mut remaining = limit;
+    loop {
+        let step = remaining.min(STEP);
+        if let Ok(output) = tokio::time::timeout(step, &mut work).await {
+            return Some(output);
+        }
+        remaining -= step;
+        if remaining.is_zero() {
+            return None;
+        }
     }
 }
 

@@ -165,8 +165,7 @@ def configure_towpath(node: Node, auto_create_topics: bool) -> list[str | Path]:
     }
     if node.broker_count > 1:
         config |= {"rack": node.rack, "store": f"file://{folder.parent}/store", "wal": "object"}
-        # Kafka's broker.session.timeout.ms: the suites overload the machine, and nothing restarts a broker.
-        config["cluster"] = {"broker_principals": ["User:ANONYMOUS"], "failure_timeout_ms": 9000}
+        config["cluster"] = {"broker_principals": ["User:ANONYMOUS"]}
     file = folder / "broker.yaml"
     file.write_text(json.dumps(config))
     return [towpath_binary(), "broker", "--config", file]

@@ -1,4 +1,8 @@
 //! Watches one other broker, declares it down when it fails, and takes over its partitions.
+//!
+//! A takeover closes the connections of a broker that still runs. Its producers then fail their sends, or repeat
+//! records that it has already stored. So a broker that is only silent gets the whole failure timeout to resume.
+//! A broker whose port refuses connections has lost its clients already, and waiting would only prolong the outage.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,8 +11,10 @@ use towpath_env::retry::RetryPolicy;
 
 use tokio::time::timeout;
 
+use super::heartbeats::SILENT_AFTER;
 use super::transfer::log_transfers;
 use super::{Cluster, LEASE, placement};
+use crate::background::timeout_while_running;
 use crate::metadata::entry::StateChange;
 use crate::metadata::{Image, Incarnation, MemberState};
 use crate::state::BrokerState;
@@ -22,7 +28,9 @@ const RANK_DELAY: Duration = Duration::from_millis(500);
 const STORE_LOST_MAX: Duration = Duration::from_secs(2);
 /// The time to connect, for a broker that has never been heard. After an outage of the whole cluster, it is
 /// also the time to start.
-const FIRST_CONTACT: Duration = Duration::from_secs(5);
+const FIRST_CONTACT: Duration = Duration::from_secs(6);
+/// The least time to respond to a challenge, and the pause before the next one.
+const CHALLENGE_MIN: Duration = Duration::from_secs(1);
 const TAKEOVER_RETRIES: RetryPolicy = RetryPolicy::doubling(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Starts a detector for each other broker that has ever joined.
@@ -46,8 +54,9 @@ struct Detector {
 
 struct Suspicion {
     cause: &'static str,
-    /// The fault may be this broker's own, for example if it does not hear a majority.
-    needs_challenge: bool,
+    /// Set if the fault may be this broker's own, for example if it does not hear a majority. The value is the
+    /// time that the suspected broker has to respond in the metadata log.
+    challenge_for: Option<Duration>,
 }
 
 impl Detector {
@@ -71,10 +80,9 @@ impl Detector {
                 let suspicion = self.await_suspicion(watched, state).await;
                 // The introduction does not wait for a broker that is down, which may still be running.
                 cluster.introduced.cancelled().await;
-                if suspicion.needs_challenge {
-                    Some((suspicion.cause, Some(self.challenge(watched).await?)))
-                } else {
-                    Some((suspicion.cause, None))
+                match suspicion.challenge_for {
+                    Some(limit) => Some((suspicion.cause, Some(self.challenge(watched, limit).await?))),
+                    None => Some((suspicion.cause, None)),
                 }
             };
             let verdict = tokio::select! {
@@ -96,7 +104,7 @@ impl Detector {
                 }
                 continue;
             }
-            cluster.env.sleep(cluster.config.failure_timeout()).await;
+            cluster.env.sleep(CHALLENGE_MIN).await;
         }
     }
 
@@ -121,21 +129,32 @@ impl Detector {
             }
         };
         cluster.env.sleep(self.rank_delay()).await;
-        Suspicion { cause, needs_challenge: false }
+        Suspicion { cause, challenge_for: None }
     }
 
     async fn await_failure(&self, watched: Incarnation) -> Suspicion {
         let env = &self.cluster.env;
-        let (mut awake_since, mut store_seen_at, mut healthy_at) =
-            (env.elapsed(), env.elapsed(), env.elapsed());
+        let mut store_seen_at = env.elapsed();
+        let mut healthy_at = env.elapsed();
+        let mut last_heard_at = None;
+        // Omits the pauses of this broker. A pause does not restart the count, or a broker that pauses every few
+        // seconds would never detect a failure.
+        let mut silent_for = Duration::ZERO;
         loop {
             let before = env.elapsed();
             env.sleep(TICK).await;
             let now = env.elapsed();
+            let heard_at = self.cluster.peers.borrow().get(&watched.node_id).and_then(|peer| peer.heard_at);
             if now - before > PAUSE_MIN {
-                (awake_since, store_seen_at, healthy_at) = (now, now, now);
+                (store_seen_at, healthy_at) = (now, now);
+            } else {
+                silent_for += now - before;
             }
-            match self.suspicion(watched, awake_since, &mut store_seen_at) {
+            if heard_at != last_heard_at {
+                last_heard_at = heard_at;
+                silent_for = Duration::ZERO;
+            }
+            match self.suspicion(watched, silent_for, &mut store_seen_at) {
                 None => healthy_at = now,
                 Some(suspicion) if now - healthy_at > self.rank_delay() => return suspicion,
                 Some(_) => {}
@@ -146,7 +165,7 @@ impl Detector {
     fn suspicion(
         &self,
         watched: Incarnation,
-        awake_since: Duration,
+        silent_for: Duration,
         store_seen_at: &mut Duration,
     ) -> Option<Suspicion> {
         let (cluster, now) = (&*self.cluster, self.cluster.env.elapsed());
@@ -157,22 +176,32 @@ impl Detector {
         if !peer.latest.lost_store || !has_store {
             *store_seen_at = now;
         }
-        let heard = || peers.values().filter(|other| cluster.hears(other));
-        let silent_since =
-            peer.heard_at.map_or(awake_since + FIRST_CONTACT, |heard_at| heard_at.max(awake_since));
-        let cause = if cluster.hears(peer) && now - *store_seen_at >= STORE_LOST_MAX {
+        if cluster.is_responsive(peer) && now - *store_seen_at >= STORE_LOST_MAX {
             // Only the challenge shows that the store accepts the writes of this broker.
-            return Some(Suspicion { cause: "it cannot reach the object store", needs_challenge: true });
-        } else if heard().any(|other| other.latest.hears.contains(&watched.node_id)) {
+            let cause = "it cannot reach the object store";
+            return Some(Suspicion { cause, challenge_for: Some(CHALLENGE_MIN) });
+        }
+        let witnesses = || peers.values().filter(|other| cluster.is_responsive(other));
+        if witnesses().any(|other| other.latest.hears.contains(&watched.node_id)) {
             return None;
-        } else if peer.is_refusing {
-            "it refuses connections"
-        } else if now >= silent_since + cluster.failure_timeout(peer) {
-            "it sends no heartbeats"
-        } else {
-            return None;
-        };
-        Some(Suspicion { cause, needs_challenge: 2 * (heard().count() + 1) <= peers.len() + 1 })
+        }
+        let has_majority = 2 * (witnesses().count() + 1) > peers.len() + 1;
+        if peer.is_refusing {
+            let challenge_for = (!has_majority).then_some(CHALLENGE_MIN);
+            return Some(Suspicion { cause: "it refuses connections", challenge_for });
+        }
+        let grace = if peer.heard_at.is_some() { SILENT_AFTER } else { FIRST_CONTACT };
+        // A broker that starts or drains may have a closed port, but it still sends heartbeats.
+        let limit = if peer.is_closed { grace } else { cluster.config.failure_timeout() };
+        let cause = "it sends no heartbeats";
+        if has_majority {
+            let is_overdue = silent_for >= limit && (peer.heard_at.is_some() || silent_for >= grace);
+            return is_overdue.then_some(Suspicion { cause, challenge_for: None });
+        }
+        // The challenge runs during the failure timeout. A broker that only this one cannot hear may be frozen
+        // too, and then needs all of that time to respond.
+        let challenge_for = Some(limit.saturating_sub(silent_for).max(CHALLENGE_MIN));
+        (silent_for >= grace).then_some(Suspicion { cause, challenge_for })
     }
 
     /// The broker after the watched one acts first, so that several failures are recovered by different
@@ -184,19 +213,27 @@ impl Detector {
     }
 
     /// Returns the challenge, unless the broker has responded to it.
-    async fn challenge(&self, watched: Incarnation) -> Option<u64> {
+    async fn challenge(&self, watched: Incarnation, limit: Duration) -> Option<u64> {
         let cluster = &*self.cluster;
         let pending = |image: &Image| image.member(watched.node_id)?.challenge;
         let began = cluster.env.elapsed();
         let challenge = pending(&*cluster.change_state(watched, StateChange::Challenged).await.ok()?)?;
         let responded = cluster.metadata.wait_for(|image| pending(image) != Some(challenge));
-        let running = cluster.peers.borrow().get(&watched.node_id).filter(|peer| !peer.is_closed).cloned();
+        let is_closed = || cluster.peers.borrow().get(&watched.node_id).is_none_or(|peer| peer.is_closed);
         // The response needs a read and a put, on a store that may be as slow as it was for the challenge.
-        let limit = running.map_or(cluster.config.failure_timeout(), |peer| {
-            cluster.failure_timeout(&peer) + 2 * (cluster.env.elapsed() - began).min(LEASE)
-        });
-        if timeout(limit, responded).await.is_err() {
-            return Some(challenge);
+        let limit = limit + 2 * (cluster.env.elapsed() - began).min(LEASE);
+        let gone = async {
+            cluster.env.sleep(CHALLENGE_MIN).await;
+            while !is_closed() {
+                cluster.env.sleep(TICK).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            response = timeout_while_running(limit, responded) => if response.is_none() {
+                return Some(challenge);
+            },
+            () = gone => return Some(challenge),
         }
         cluster.record_proof(watched.node_id);
         None

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::heartbeats::{HEARTBEAT_INTERVAL, Peer};
 use super::{Cluster, LEASE, PeerError};
+use crate::background::timeout_while_running;
 use crate::metadata::MemberState;
 use crate::safeguard::Safeguard;
 use crate::storage::LeaseError;
@@ -72,8 +73,9 @@ impl Cluster {
     /// Waits until this broker's image has at least this version.
     pub async fn catch_up(&self, version: u64) -> Result<(), PeerError> {
         self.announce(version);
-        let read = timeout(READ_WAIT, self.metadata.wait_for(|image| image.version >= version)).await;
-        read.map_err(|_| PeerError::Unavailable("cannot read the metadata log".to_owned()))
+        let read =
+            timeout_while_running(READ_WAIT, self.metadata.wait_for(|image| image.version >= version)).await;
+        read.ok_or_else(|| PeerError::Unavailable("cannot read the metadata log".to_owned()))
     }
 
     pub(super) async fn await_next_read(&self) -> Result<(), PeerError> {
@@ -118,9 +120,9 @@ impl Cluster {
                 () = found_fresh, if Safeguard::WaitersFirst.is_on() => {}
             }
         };
-        timeout(READ_WAIT, fresh)
+        timeout_while_running(READ_WAIT, fresh)
             .await
-            .map_err(|_| LeaseError::NoProof { waited_ms: READ_WAIT.as_millis() as u64 })
+            .ok_or(LeaseError::NoProof { waited_ms: READ_WAIT.as_millis() as u64 })
     }
 
     /// Returns once no broker starts a request with an image that is older than this broker's current one.

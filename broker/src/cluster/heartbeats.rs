@@ -9,13 +9,15 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use towpath_wire::private::{FailingJob, RecordBytes, WalStatus};
 
-use super::delays::PeakDelay;
 use super::load::Load;
 use super::{Cluster, PeerError, PeerRequest};
 use crate::metadata::entry::StateChange;
 use crate::metadata::{Image, Incarnation, MemberState};
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// After this time without a heartbeat, a broker receives no new work, and does not vouch for other brokers. It
+/// keeps its partitions until the failure timeout.
+pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// A broker that is unreachable for this long without being declared down needs an operator.
 const WARN_AFTER: Duration = Duration::from_secs(20);
 /// Longer than a takeover plus librdkafka's `reconnect.backoff.max.ms`.
@@ -36,8 +38,6 @@ pub struct Heartbeat {
     /// The brokers that are up, but do not respond to the sender.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<i32>,
-    /// The sender's longest recent stall.
-    pub stall_ms: u32,
     /// In a response: the metadata has a later epoch for the requesting broker.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_requester_down: bool,
@@ -59,7 +59,6 @@ pub(super) struct Peer {
     address: String,
     pub latest: Heartbeat,
     pub heard_at: Option<Duration>,
-    pub delay: PeakDelay,
     /// When the latest request that got a response was sent.
     pub reached_at: Option<Duration>,
     /// At this time, the peer had no metadata that this broker lacks.
@@ -93,7 +92,6 @@ impl Cluster {
             .collect();
         Heartbeat {
             epoch: self.me.epoch,
-            stall_ms: self.membership.stalls.lock().peak.get(self.env.elapsed()).as_millis() as u32,
             is_requester_down: false,
             unreachable,
             has_authorizer: self.has_authorizer,
@@ -112,7 +110,12 @@ impl Cluster {
     /// One interval less than the failure timeout, because the other brokers learn of it only with the next
     /// heartbeat.
     pub(super) fn hears(&self, peer: &Peer) -> bool {
-        !peer.is_refusing && self.is_within(peer.heard_at, self.failure_timeout(peer) - HEARTBEAT_INTERVAL)
+        !peer.is_refusing && self.is_within(peer.heard_at, self.config.failure_timeout() - HEARTBEAT_INTERVAL)
+    }
+
+    /// See [`SILENT_AFTER`].
+    pub(super) fn is_responsive(&self, peer: &Peer) -> bool {
+        self.hears(peer) && self.is_within(peer.heard_at, SILENT_AFTER)
     }
 
     pub(super) fn is_within(&self, time: Option<Duration>, age_max: Duration) -> bool {
@@ -144,15 +147,12 @@ impl Cluster {
             return self.evicted.cancel();
         }
         let now = self.env.elapsed();
-        let awake_since = self.membership.stalls.lock().tick(now);
         let is_level = heartbeat.version <= self.metadata.image().version;
         self.peers.send_modify(|peers| {
             let Some(peer) = peers.get_mut(&node_id).filter(|peer| peer.epoch == heartbeat.epoch) else {
                 return;
             };
-            if let Some(previous) = peer.heard_at.replace(now) {
-                peer.delay.record(now.saturating_sub(previous.max(awake_since) + HEARTBEAT_INTERVAL), now);
-            }
+            peer.heard_at = Some(now);
             peer.is_closed &= sent_at.is_none();
             peer.is_refusing = false;
             peer.is_unreachable &= sent_at.is_none();
@@ -163,13 +163,17 @@ impl Cluster {
         });
     }
 
-    /// The load of this broker, and of those whose heartbeats arrive.
+    /// The load of this broker, and of the responsive ones.
     pub fn broker_loads(&self) -> BTreeMap<i32, Load> {
+        self.loads_of(|peer| self.is_responsive(peer))
+    }
+
+    fn loads_of(&self, is_included: impl Fn(&Peer) -> bool) -> BTreeMap<i32, Load> {
         let own = (self.me.node_id, self.loads.lock().total);
         let peers = self.peers.borrow();
         peers
             .iter()
-            .filter(|(_, peer)| self.hears(peer))
+            .filter(|(_, peer)| is_included(peer))
             .map(|(node_id, peer)| (*node_id, peer.latest.load))
             .chain([own])
             .collect()
@@ -206,9 +210,10 @@ impl Cluster {
         }
     }
 
-    /// [`Cluster::broker_loads`] without the brokers that any broker fails to reach.
+    /// The load of each broker whose heartbeats arrive, unless any broker fails to reach it.
     pub fn reachable_loads(&self) -> BTreeMap<i32, Load> {
-        let (mut loads, mut unreachable) = (self.broker_loads(), self.heartbeat().unreachable);
+        let mut loads = self.loads_of(|peer| self.hears(peer));
+        let mut unreachable = self.heartbeat().unreachable;
         unreachable.extend(
             self.peers
                 .borrow()

@@ -75,7 +75,6 @@ impl Cluster {
         let image = metadata.propose(Entry::BrokerJoined(joined)).await;
         let image = image.map_err(|error| error.problem().within("the broker could not join the cluster"))?;
         membership.registered(image.incarnation(node_id), metadata.clone());
-        membership.stalls.lock().restart();
         let is_recovering = image.members().any(|(other, member)| match member.state {
             MemberState::Starting => other != node_id && image.broker_epoch(other) > 0,
             state => matches!(state, MemberState::Down { .. }),
@@ -92,7 +91,6 @@ impl Cluster {
             metadata,
             config,
             transport,
-            membership,
             crashed_at: Default::default(),
             introduced: CancellationToken::new(),
             evicted: CancellationToken::new(),
@@ -109,7 +107,6 @@ impl Cluster {
         cluster.spawn("the reader of the metadata log", Arc::clone(&cluster).follow_log(store));
         cluster.spawn("the responder to challenges", Arc::clone(&cluster).respond_to_challenges());
         cluster.spawn("the introduction to other brokers", Arc::clone(&cluster).introduce());
-        cluster.spawn("the measurement of stalls", Arc::clone(&cluster).measure_stalls());
         Ok(cluster)
     }
 

@@ -9,21 +9,20 @@ use tokio::time::timeout;
 use towpath_env::Problem;
 
 use super::Cluster;
-use super::delays::OwnStalls;
 use super::heartbeats::HEARTBEAT_INTERVAL;
 use crate::maintenance::successor;
 use crate::metadata::{Image, Incarnation, Metadata};
 use crate::state::BrokerState;
 use crate::storage::{FencedBy, WalError};
 
-/// How long a broker keeps its clients while it reaches neither the store nor another broker.
+/// How long a broker keeps its clients once it has lost the store, and has heard no other broker for the failure
+/// timeout.
 const ISOLATED_MAX: Duration = Duration::from_secs(2);
 const REFRESH_MAX: Duration = Duration::from_secs(5);
 
 /// A single broker has one too, because it also repeats its start.
 #[derive(Default)]
 pub struct Membership {
-    pub(super) stalls: Mutex<OwnStalls>,
     state: Mutex<State>,
 }
 

@@ -11,7 +11,6 @@
 mod balancer;
 mod commits;
 mod config;
-mod delays;
 mod detector;
 mod freshness;
 mod heartbeats;
@@ -63,7 +62,6 @@ pub struct Cluster {
     /// The name of the listener for other brokers.
     listener: String,
     transport: Arc<dyn Transport>,
-    membership: Arc<Membership>,
     /// The other live brokers, by node ID.
     peers: watch::Sender<BTreeMap<i32, heartbeats::Peer>>,
     /// When this broker last learned that another one was declared down or replaced.

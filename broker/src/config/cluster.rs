@@ -29,8 +29,8 @@ pub struct ClusterConfig {
     pub balance: bool,
     /// The balancer tolerates any imbalance while no broker's load is above this many bytes per second.
     pub balance_load_min: u64,
-    /// A broker is declared down when no other broker has received a heartbeat from it for this long. The
-    /// timeout of a broker whose heartbeats have been late grows by three times that delay, up to 9 seconds.
+    /// A broker is declared down when no other broker has received a heartbeat from it for this long (Kafka's
+    /// `broker.session.timeout.ms`). A broker whose port refuses connections is declared down at once.
     pub failure_timeout_ms: u64,
 }
 
@@ -42,7 +42,7 @@ impl Default for ClusterConfig {
             security: Security::default(),
             balance: true,
             balance_load_min: 256 * 1024,
-            failure_timeout_ms: 1_000,
+            failure_timeout_ms: 9_000,
         }
     }
 }

@@ -76,9 +76,7 @@ async fn produce_during(
         return Ok(None);
     }
     let folder = Folder::new("towpath-kafkajs-")?;
-    // KafkaJS can lose records in a takeover, which a busy machine must not cause here.
-    let config =
-        json!({ "cluster": { "failure_timeout_ms": 9_000 }, "groups": { "initial_rebalance_delay_ms": 0 } });
+    let config = json!({ "cluster": {}, "groups": { "initial_rebalance_delay_ms": 0 } });
     let mut brokers = Brokers::started(folder.path(), 3, &config).await?;
     let client = connect(&brokers.bootstrap()).await?;
     create_topic(&client, NewTopic::new(TOPIC, PARTITIONS)).await?;

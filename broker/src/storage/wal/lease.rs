@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use towpath_env::Env;
 
+use crate::background::timeout_while_running;
 use crate::storage::metrics::WalMetrics;
 
 /// In leases: how long a check waits for a proof.
@@ -87,11 +88,11 @@ impl Lease {
         let wait = inner.length * WAIT_LEASES;
         let env = inner.env.clone();
         let came =
-            tokio::time::timeout(wait, proved.wait_for(|now| now.revoked || now.until > env.elapsed()));
+            timeout_while_running(wait, proved.wait_for(|now| now.revoked || now.until > env.elapsed()));
         match came.await {
-            Ok(Ok(now)) if !now.revoked => Ok(()),
-            Ok(_) => Err(LeaseError::Gone),
-            Err(_) => Err(LeaseError::NoProof { waited_ms: wait.as_millis() as u64 }),
+            Some(Ok(now)) if !now.revoked => Ok(()),
+            Some(_) => Err(LeaseError::Gone),
+            None => Err(LeaseError::NoProof { waited_ms: wait.as_millis() as u64 }),
         }
     }
 

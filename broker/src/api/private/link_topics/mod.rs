@@ -23,7 +23,7 @@ use crate::forward::Source;
 use crate::metadata::{Image, TopicImage};
 use crate::state::BrokerState;
 
-/// How long a description waits for a partition without a leader: a takeover, and a margin.
+/// How long a description waits for a partition without a leader: the takeover of a crashed broker, and a margin.
 const LEADERS_WITHIN: Duration = Duration::from_secs(8);
 const LEADERS_POLL: Duration = Duration::from_millis(50);
 

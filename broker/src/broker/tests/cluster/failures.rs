@@ -41,7 +41,7 @@ fn await_takeover(world: &mut World, survivors: &[i32]) -> std::time::Duration {
 }
 
 #[test]
-fn the_partitions_of_killed_or_frozen_brokers_are_served_within_three_seconds_and_15_round_trips() {
+fn the_partitions_of_killed_brokers_are_served_within_three_seconds_and_those_of_frozen_ones_within_eleven() {
     for (brokers, failed) in [(3, &[1][..]), (5, &[2, 3])] {
         for is_killed in [true, false] {
             let mut world = with_records(brokers);
@@ -50,8 +50,9 @@ fn the_partitions_of_killed_or_frozen_brokers_are_served_within_three_seconds_an
             }
             let survivors: Vec<_> = (1..=brokers).filter(|node_id| !failed.contains(node_id)).collect();
             let took = await_takeover(&mut world, &survivors);
+            let limit = if is_killed { ms(3_000) } else { ms(11_000) };
             assert!(
-                took <= ms(3_000) + 15 * ROUND_TRIP,
+                took <= limit + 15 * ROUND_TRIP,
                 "{took:?} for {failed:?} of {brokers}, killed: {is_killed}"
             );
         }
@@ -86,7 +87,7 @@ fn an_isolated_broker_evicts_nobody_and_joins_again_when_the_network_returns() {
 fn both_halves_of_a_split_keep_serving_and_see_each_others_changes() {
     let mut world = with_records(2);
     world.isolate(1);
-    world.run_for(ms(6_000));
+    world.run_for(ms(12_000));
     world.run(async |mut client| {
         client.create_topic("later", 2, &[]).await;
         for node_id in [1, 2] {
@@ -124,8 +125,8 @@ fn a_broker_without_the_store_is_replaced_but_an_outage_of_the_store_evicts_nobo
 #[test]
 fn a_pause_of_all_brokers_evicts_nobody() {
     let mut world = with_records(3);
-    (1..=3).for_each(|node_id| world.pause(node_id, ms(5_000 + 200 * node_id as u64)));
-    world.run_for(ms(9_000));
+    (1..=3).for_each(|node_id| world.pause(node_id, ms(15_000 + 200 * node_id as u64)));
+    world.run_for(ms(19_000));
     assert_eq!(world.image().up_brokers().count(), 3);
 }
 
@@ -254,7 +255,7 @@ fn a_crash_is_remembered_if_a_heartbeat_is_in_flight_when_it_is_declared() {
         world.run_for(ms(1_000 + 130 * shift));
         world.kill(2);
         world.until("the challenge", |world| world.image().member(2).unwrap().challenge.is_some());
-        world.run_for(ms(world.config.cluster.as_ref().unwrap().failure_timeout_ms - 600));
+        world.run_for(ms(400));
         world.network.cut.lock().insert((1, 2));
         await_takeover(&mut world, &[1]);
         let (runtime, broker) = world.network.hosts.lock()[&1].clone();

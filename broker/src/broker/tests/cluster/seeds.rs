@@ -131,6 +131,10 @@ fn configure(world: &mut World, schedule: Schedule) {
         (ms(3_000), 1, 4_096);
     let is_separate = schedule == Schedule::WalStoreChanges || network.below(3) == 0;
     world.config.wal_store = is_separate.then(|| WAL_STORE.to_owned());
+    // Few pauses and network partitions of a run outlast the default timeout, and those end in no takeover.
+    if schedule != Schedule::Random || network.below(3) > 0 {
+        world.config.cluster.as_mut().unwrap().failure_timeout_ms = 1_000;
+    }
 }
 
 fn start_workloads(world: &mut World, schedule: Schedule) -> History {
