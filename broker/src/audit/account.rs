@@ -11,6 +11,7 @@ use towpath_env::Env;
 use towpath_shared_log::CHECK_FOLDER;
 
 use super::{Account, AuditError, Finding, FindingKind};
+use crate::backup::is_pin;
 use crate::metadata::{Contents, Image, ObjectId, WalImage};
 use crate::partition::{segment_of_snapshot, snapshot_keys};
 
@@ -231,6 +232,7 @@ fn classify(
             None if has_recent_commit => (OLD_PRODUCER_STATE, None),
             None => orphan(name, listed),
         },
+        [_] if is_pin(name) => ("pins of backups that are being read", None),
         ["wal-claims", _] => ("identities of WAL stores", None),
         ["identity", _] => ("identity of the store", None),
         ["sources", _] => ("what is known about source clusters", None),

@@ -13,7 +13,7 @@ use super::rebuild::Rebuilt;
 use super::refill::Copies;
 use super::salvage::{Salvaged, salvage};
 use super::{Audit, FindingKind, Options, audit_stores};
-use crate::backup::{Location, Restored, backup_key};
+use crate::backup::{Location, Pin, Restored, backup_key};
 use crate::metadata::entry::{DamageChanged, Entry, Gap, IndexUnsealed, SegmentsMerged};
 use crate::metadata::{Format, Image, Metadata, ObjectId, SegmentRange, Span};
 use crate::partition::log_state::LogState;
@@ -34,6 +34,32 @@ struct Repair<'a> {
 
 /// Ends the damage that loses no offset, with the help of the backups, and returns the audit of the result.
 pub async fn repair(store: &Location, destinations: &[Location], options: Options) -> Result<Audit, Problem> {
+    with_pinned_backups(store, destinations, Box::pin(repair_losslessly(store, destinations, options))).await
+}
+
+/// Any backup may have the only intact copy of a record.
+async fn with_pinned_backups<T>(
+    store: &Location,
+    destinations: &[Location],
+    work: impl Future<Output = T>,
+) -> T {
+    let reader = store.env.uuid();
+    let mut pins = Vec::new();
+    for destination in destinations {
+        pins.push(Pin::place(destination, Some(store), 0..=i64::MAX, reader.as_bytes()).await);
+    }
+    let output = Pin::renew_during(&pins, work).await;
+    for pin in pins {
+        pin.release().await;
+    }
+    output
+}
+
+async fn repair_losslessly(
+    store: &Location,
+    destinations: &[Location],
+    options: Options,
+) -> Result<Audit, Problem> {
     let mut repair = Repair::new(store, destinations, options)?;
     // A repaired index page can reveal damaged segments.
     loop {
@@ -80,6 +106,16 @@ pub async fn repair_restored(
 /// Rebuilds index pages, and replaces each damaged segment with its intact batches and those of the backups, if
 /// exactly `count` offsets are lost. Returns the audit of the result.
 pub async fn accept_loss(
+    store: &Location,
+    destinations: &[Location],
+    count: u64,
+    options: Options,
+) -> Result<Audit, Problem> {
+    with_pinned_backups(store, destinations, Box::pin(repair_with_loss(store, destinations, count, options)))
+        .await
+}
+
+async fn repair_with_loss(
     store: &Location,
     destinations: &[Location],
     count: u64,

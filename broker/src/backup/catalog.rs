@@ -4,6 +4,7 @@
 //! backup-of          the ID of the store that is backed up here
 //! running            the ID of the command that has begun last
 //! moved              the stopped brokers whose cluster a restore has moved to another store
+//! reading-…          the pin of a command that reads backups
 //! backups/NAME       a summary; it is written last, and deleted first
 //! checkpoints/NAME   the metadata
 //! contents/NAME      the objects and files that the backup needs
@@ -108,16 +109,19 @@ impl Backup {
         image: &Image,
         contents: &Contents,
     ) -> Result<(), WriteError> {
-        let objects = [
-            (CHECKPOINTS, portable::encode_image(image)),
-            (CONTENTS, to_json(contents)?),
-            (SUMMARIES, to_json(self)?),
-        ];
-        for (folder, content) in objects {
-            let content = with_digest(&content);
-            for key in keys(folder, &self.name) {
-                at.put_verified(&key, content.clone()).await?;
-            }
+        self.write_with_spare(at, CHECKPOINTS, &portable::encode_image(image)).await?;
+        self.write_with_spare(at, CONTENTS, &to_json(contents)?).await?;
+        self.write_summary(at).await
+    }
+
+    pub(super) async fn write_summary(&self, at: &Location) -> Result<(), WriteError> {
+        self.write_with_spare(at, SUMMARIES, &to_json(self)?).await
+    }
+
+    async fn write_with_spare(&self, at: &Location, folder: &str, content: &[u8]) -> Result<(), WriteError> {
+        let content = with_digest(content);
+        for key in keys(folder, &self.name) {
+            at.put_verified(&key, content.clone()).await?;
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::catalog::{Catalog, Contents, list_backups};
 use super::controller::ABANDONED_AFTER;
 use super::copy::{Copier, OBJECTS_IN_FLIGHT};
+use super::expiry::Expiry;
 use super::location::WriteError;
 use super::pacing::pace;
 use super::segments::{self, Copied, Direction};
@@ -247,18 +248,21 @@ impl Run<'_> {
         let keep_ms = catalog.period_ms(self.options.keep, self.began_ms);
         // One fast clock must not expire every earlier backup, so a stopped cluster's backup expires none.
         let now_ms = cut.time_ms.map_or(self.began_ms, |time_ms| time_ms.min(self.began_ms));
-        let expiry_ms = if cut.time_ms.is_some() { now_ms.saturating_sub(keep_ms) } else { i64::MIN };
+        let oldest_ms = if cut.time_ms.is_some() { now_ms.saturating_sub(keep_ms) } else { i64::MIN };
+        let mut expiry = Expiry { store: self.store, now_ms, oldest_ms };
         let (backup, damaged) = match self.copy(catalog, &cut, keep_ms).await {
             Ok(copied) => copied,
             Err(WriteError::Other(problem)) => return Err(problem.into()),
             Err(WriteError::Full(problem)) => {
-                let expired = catalog.make_room(self.destination, expiry_ms, self.store, &cut.image).await?;
+                let expired = catalog.make_room(self.destination, &expiry, &cut.image).await?;
                 return Err(RunError::Full { problem, expired });
             }
         };
         // An earlier backup may have the only intact copy of damaged records.
-        let kept =
-            catalog.expire(self.destination, if backup.is_complete { expiry_ms } else { i64::MIN }).await;
+        if !backup.is_complete {
+            expiry.oldest_ms = i64::MIN;
+        }
+        let kept = catalog.expire(self.destination, &expiry).await;
         let kept =
             kept.map_err(|problem| problem.within("the backup is complete, but old ones could not expire"))?;
         let finished = KeptBackups {

@@ -2,6 +2,7 @@
 //!
 //! An object is deleted only if the summaries and the contents of all remaining backups could be read, and none of them
 //! names it. It must also have been listed before the command's cut, so a backup that begins meanwhile cannot need it.
+//! A backup that a reader has pinned does not expire.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -9,11 +10,26 @@ use std::time::Duration;
 use towpath_env::Problem;
 
 use super::catalog::{Catalog, list_backups};
+use super::pin::Pins;
 use super::{Backup, Location, backup_key, segments};
 use crate::metadata::Image;
 
 const DAY_MS: i64 = 24 * 3_600_000;
 const DEFAULT_PERIOD_MS: i64 = 7 * DAY_MS;
+
+/// Decides which backups have expired.
+pub(super) struct Expiry<'a> {
+    /// The store that is backed up, which can have pins too.
+    pub store: &'a Location,
+    pub now_ms: i64,
+    /// The backups that began earlier have expired, unless they are pinned.
+    pub oldest_ms: i64,
+}
+
+struct Deletion {
+    kept: Vec<Backup>,
+    deleted_objects: usize,
+}
 
 impl Catalog {
     /// For how long the destination keeps its backups. A command without a period must not shorten that of a schedule.
@@ -31,40 +47,40 @@ impl Catalog {
         }
     }
 
-    /// Follows a new backup. Deletes the backups that began before `oldest_ms`, and returns the others.
-    pub async fn expire(&self, at: &Location, oldest_ms: i64) -> Result<Vec<Backup>, Problem> {
+    /// Follows a new backup. Deletes the expired backups, and returns the others.
+    pub async fn expire(&self, at: &Location, expiry: &Expiry<'_>) -> Result<Vec<Backup>, Problem> {
         let backups = list_backups(at, "").await?.require_readable(at)?;
-        let (expired, kept): (Vec<_>, Vec<_>) =
-            backups.into_iter().partition(|backup| backup.began_ms < oldest_ms);
-        self.delete(at, &expired, &kept, HashSet::new()).await?;
-        Ok(kept)
+        let candidates = backups.len();
+        Ok(self.delete(at, expiry, backups, candidates, HashSet::new()).await?.kept)
     }
 
-    /// Precedes a backup of `cut` that does not fit. Deletes the backups that began before `oldest_ms`, except the newest
-    /// intact one, and what failed backups have copied in vain. Returns the number of those backups, or `None` if no
-    /// object was deleted.
+    /// Precedes a backup of `cut` that does not fit. Deletes the expired backups, except the newest intact one, and what
+    /// failed backups have copied in vain. Returns the number of those backups, or `None` if no object was deleted.
     pub async fn make_room(
         &self,
         at: &Location,
-        oldest_ms: i64,
-        store: &Location,
+        expiry: &Expiry<'_>,
         cut: &Image,
     ) -> Result<Option<usize>, Problem> {
         // An earlier backup may have the only intact copy of damaged records.
-        let Some(mut needed) = segments::keys_of_intact_store(store, cut).await? else { return Ok(None) };
+        let Some(mut needed) = segments::keys_of_intact_store(expiry.store, cut).await? else {
+            return Ok(None);
+        };
         // They are small, and the next backup may need any of them.
         needed.extend(self.files());
         self.cancel_running(at).await?;
-        let mut kept = list_backups(at, "").await?.require_readable(at)?;
+        let backups = list_backups(at, "").await?.require_readable(at)?;
         let mut newest_intact = 0;
-        for (index, backup) in kept.iter().enumerate().rev() {
+        for (index, backup) in backups.iter().enumerate().rev() {
             if self.is_restorable(at, backup).await? {
                 newest_intact = index;
                 break;
             }
         }
-        let expired = Vec::from_iter(kept.extract_if(..newest_intact, |backup| backup.began_ms < oldest_ms));
-        Ok((self.delete(at, &expired, &kept, needed).await? > 0).then_some(expired.len()))
+        let count_before = backups.len();
+        let Deletion { kept, deleted_objects } =
+            self.delete(at, expiry, backups, newest_intact, needed).await?;
+        Ok((deleted_objects > 0).then_some(count_before - kept.len()))
     }
 
     async fn is_restorable(&self, at: &Location, backup: &Backup) -> Result<bool, Problem> {
@@ -93,23 +109,36 @@ impl Catalog {
         Ok(needed)
     }
 
-    /// Returns the number of deleted objects.
+    /// Only the first `candidates` of the backups can expire.
     async fn delete(
         &self,
         at: &Location,
-        expired: &[Backup],
-        kept: &[Backup],
+        expiry: &Expiry<'_>,
+        mut kept: Vec<Backup>,
+        candidates: usize,
         mut needed: HashSet<String>,
-    ) -> Result<usize, Problem> {
-        for backup in kept {
+    ) -> Result<Deletion, Problem> {
+        let pins = Pins::read(at, expiry.store, expiry.now_ms).await?;
+        let is_expired = |backup: &mut Backup| backup.began_ms < expiry.oldest_ms && !pins.contain(backup);
+        let expired = Vec::from_iter(kept.extract_if(..candidates, is_expired));
+        for backup in &kept {
             needed.extend(self.needed_by(at, backup).await?);
         }
-        for backup in expired {
+        for backup in &expired {
             backup.remove(at).await?;
         }
+        // A reader writes its pin and then reads the summary, while this command has deleted the summary and now reads
+        // the pins. At least one of the two therefore notices the other.
+        let pins = Pins::read(at, expiry.store, expiry.now_ms).await?;
+        for backup in expired.into_iter().filter(|backup| pins.contain(backup)) {
+            backup.write_summary(at).await?;
+            needed.extend(self.needed_by(at, &backup).await?);
+            kept.push(backup);
+        }
+        kept.sort_by_key(|backup| (backup.version, backup.began_ms));
         let unneeded = Vec::from_iter(self.sizes.keys().filter(|key| !needed.contains(*key)).cloned());
         at.delete(&unneeded).await?;
-        Ok(unneeded.len())
+        Ok(Deletion { kept, deleted_objects: unneeded.len() })
     }
 }
 

@@ -11,6 +11,7 @@ use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_env::{Env, Problem};
 use towpath_shared_log::{CheckedStore, StoreRole, advice};
 
+use super::is_pin;
 use crate::metadata::Metadata;
 
 const RETRIES: RetryPolicy = RetryPolicy::within(Duration::from_secs(60));
@@ -95,12 +96,17 @@ impl Location {
         self.request(|| self.store.list(Some(&path(folder))).try_collect()).await
     }
 
-    /// Ignores what a broker that could not start has left.
+    /// The keys of the objects that are in no folder.
+    pub(super) async fn list_top_level(&self) -> Result<Vec<String>, Problem> {
+        let listed = self.request(|| self.store.list_with_delimiter(None)).await?;
+        Ok(listed.objects.into_iter().map(|object| object.location.into()).collect())
+    }
+
+    /// Ignores pins, and what a broker that could not start has left.
     pub(super) async fn is_empty(&self) -> Result<bool, Problem> {
+        let is_ignored = |key: &str| key.starts_with("probe/") || is_pin(key);
         self.request(|| {
-            self.store
-                .list(None)
-                .try_all(|object| future::ready(object.location.as_ref().starts_with("probe/")))
+            self.store.list(None).try_all(move |object| future::ready(is_ignored(object.location.as_ref())))
         })
         .await
     }

@@ -13,7 +13,7 @@ use super::catalog::require_image;
 use super::copy::{Copier, OBJECTS_IN_FLIGHT};
 use super::create::stopped_brokers;
 use super::segments::{self, Direction};
-use super::{Backup, Location, Progress, backup_key};
+use super::{Backup, Location, Pin, Progress, backup_key, find_backup};
 use crate::metadata::config::{BrokerDefaults, TopicSettings};
 use crate::metadata::entry::{FormatRaised, KeptBackups, Origin};
 use crate::metadata::portable::{NO_BROKER, RestoringLog};
@@ -44,8 +44,40 @@ pub struct Expiring {
     pub deleted_topics: Vec<String>,
 }
 
-/// `original` is the store that was backed up, if it can still be opened. It is only read.
+/// `original` is the store that was backed up, if it can still be opened. At most a pin is written there.
 pub async fn restore(
+    from: &Location,
+    backup: Backup,
+    store: &Location,
+    original: Option<&Location>,
+    progress: watch::Sender<Progress>,
+) -> Result<Restored, Problem> {
+    let reader = format!("{} {}", backup.name, store.url);
+    let pin = Pin::place(from, original, backup.began_ms..=backup.began_ms, reader.as_bytes()).await;
+    if !pin.is_placed() {
+        tracing::warn!(
+            "backup {} can expire during the restore, because this command can write neither to {} nor to {}; fix: if \
+             the original brokers still run, suspend the backup schedule now",
+            backup.name,
+            from.url,
+            backup.store
+        );
+    }
+    // The backup may have expired before it was pinned.
+    find_backup(from, &backup.name).await?;
+    let restored = Pin::renew_during(
+        std::slice::from_ref(&pin),
+        Box::pin(restore_pinned(from, backup, store, original, progress)),
+    )
+    .await?;
+    // After a failure or with damage, the operator needs the backup again.
+    if restored.damaged.is_empty() {
+        pin.release().await;
+    }
+    Ok(restored)
+}
+
+async fn restore_pinned(
     from: &Location,
     backup: Backup,
     store: &Location,

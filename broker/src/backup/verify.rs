@@ -9,7 +9,7 @@ use towpath_env::Problem;
 use super::catalog::{Listed, list_backups, list_sizes, read_either, with_digest, without_digest};
 use super::copy::{Item, Kind};
 use super::segments::{Direction, find_needed, index_objects};
-use super::{Backup, Location, backup_key};
+use super::{Backup, Location, Pin, backup_key};
 use crate::storage::is_intact;
 
 /// Each read has a whole object in memory.
@@ -56,8 +56,26 @@ enum State {
     Damaged,
 }
 
-/// With `original`, the store that was backed up, damaged objects are replaced. Nothing else is written.
+/// With `original`, the store that was backed up, damaged objects are replaced.
 pub async fn verify(
+    at: &Location,
+    original: Option<&Location>,
+    checksums: bool,
+) -> Result<Verified, Problem> {
+    let Some(newest) = list_backups(at, "").await?.backups.pop() else {
+        return verify_listed(at, original, checksums).await;
+    };
+    // An older backup has only outlived its period for another reader. If it were pinned again, verifications that
+    // overlap would keep it forever.
+    let oldest_ms = newest.keep_ms.map_or(0, |keep_ms| newest.began_ms.saturating_sub(keep_ms));
+    let pin = Pin::place(at, original, oldest_ms..=newest.began_ms, at.env.uuid().as_bytes()).await;
+    let verified =
+        Pin::renew_during(std::slice::from_ref(&pin), Box::pin(verify_listed(at, original, checksums))).await;
+    pin.release().await;
+    verified
+}
+
+async fn verify_listed(
     at: &Location,
     original: Option<&Location>,
     checksums: bool,

@@ -4,16 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::ObjectStore;
+use object_store::memory::InMemory;
+use tokio::sync::watch;
 use towpath_env::Problem;
 use towpath_shared_log::fault::{Faults, FaultyStore};
 use towpath_wire::batch::BatchBuilder;
 
 use super::backup_workload::{Backups, create_keeping, location};
 use super::backups::{assert_has, corrupt, get, keys, produce, put, remove};
-use super::damage::start;
+use super::damage::{self, start, write};
 use super::deleted_topics;
 use super::world::{World, ms};
-use crate::backup::{Created, Location, forget};
+use crate::audit::{self, Options};
+use crate::backup::{Created, Location, find_backup, forget, restore, verify};
 
 const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
@@ -229,4 +232,126 @@ fn a_restored_cluster_keeps_expired_records_offsets_and_deleted_topics_for_a_day
     }
     let expiring = &serde_json::to_value(report).unwrap()["expiring"];
     assert_eq!(*expiring, serde_json::json!({ "topics": ["short"], "deleted_topics": ["dropped"] }));
+}
+
+/// A cluster whose only backup has the records 0 to 2, and expires with the next one.
+fn with_expiring_backup() -> (World, Command, String) {
+    let (mut world, hourly) = (start(|_| {}), Command::to("s3://simulated").keeping(HOUR));
+    write(&mut world, 0..3, &[]);
+    let name = hourly.run(&mut world).unwrap().backup.name;
+    world.skip(2 * HOUR);
+    (world, hourly, name)
+}
+
+fn pins(store: &InMemory) -> usize {
+    keys(store, "").iter().filter(|key| key.starts_with("reading-")).count()
+}
+
+/// The destination as a reader sees it, who needs longer than the schedule.
+fn distant(destination: Location, is_writable: bool) -> Location {
+    let faults = Faults { round_trip: ms(2_000), quota_bytes: (!is_writable).then_some(0), ..Faults::NONE };
+    Location { store: FaultyStore::new(destination.store, destination.env.clone(), faults), ..destination }
+}
+
+#[test]
+fn a_backup_does_not_expire_at_any_moment_of_its_restore() {
+    for (is_writable, delay_s) in [true, false].into_iter().flat_map(|it| [2, 6, 10].map(|s| (it, s))) {
+        let (mut world, hourly, name) = with_expiring_backup();
+        let (now, mut restored) = (world.now, World::new(2));
+        let stores = [world.objects.clone(), hourly.backups.objects.clone(), restored.objects.clone()];
+        let (report, created) = world.run(async move |client| {
+            let [store, destination, target] = stores.map(|objects| location(&client, now, objects));
+            let backup = find_backup(&destination, &name).await.unwrap();
+            let from = distant(destination.clone(), is_writable);
+            let schedule = async {
+                store.env.sleep(Duration::from_secs(delay_s)).await;
+                create_keeping(&store, &destination, None).await
+            };
+            futures::join!(restore(&from, backup, &target, Some(&store), watch::Sender::default()), schedule)
+        });
+        assert_eq!((report.unwrap().damaged, created.unwrap().expired), (vec![], 0), "after {delay_s} s");
+        restored.config = world.config.clone();
+        restored.tick = world.tick;
+        restored.start_all(1..=1);
+        assert_has(&mut restored, 0..3);
+        assert_eq!(hourly.run(&mut world).unwrap().expired, 1, "the finished restore has left no pin");
+    }
+}
+
+#[test]
+fn a_backup_that_is_pinned_while_its_summary_is_deleted_returns() {
+    let (mut world, hourly, name) = with_expiring_backup();
+    let (now, stores) = (world.now, [world.objects.clone(), hourly.backups.objects.clone()]);
+    let summary = format!("backups/{name}");
+    let created = world.run(async move |client| {
+        let [store, destination] = stores.clone().map(|objects| location(&client, now, objects));
+        let reader = async {
+            while keys(&stores[1], "backups").contains(&summary) {
+                store.env.sleep(ms(1)).await;
+            }
+            put(&stores[1], &format!("reading-{0}-0-{0}-reader", i64::MAX), "");
+        };
+        futures::join!(create_keeping(&store, &destination, None), reader).0
+    });
+    assert_eq!(created.unwrap().expired, 0);
+    assert_has(&mut hourly.backups.restore(&mut world, &name, 1), 0..3);
+}
+
+#[test]
+fn a_failed_restore_keeps_its_backup_until_it_is_repeated_or_a_day_has_passed() {
+    for is_repeated in [true, false] {
+        let (mut world, hourly, name) = with_expiring_backup();
+        let (now, objects, wanted) = (world.now, hourly.backups.objects.clone(), name.clone());
+        let failed = world.run(async move |client| {
+            let from = location(&client, now, objects);
+            let full = distant(location(&client, now, Arc::new(InMemory::new())), false);
+            let backup = find_backup(&from, &wanted).await.unwrap();
+            restore(&from, backup, &full, None, watch::Sender::default()).await
+        });
+        failed.unwrap_err();
+        world.skip(23 * HOUR);
+        assert_eq!(hourly.run(&mut world).unwrap().expired, 0);
+        Command { quota_bytes: Some(0), ..hourly.clone() }.run(&mut world).unwrap_err();
+        if is_repeated {
+            assert_has(&mut hourly.backups.restore(&mut world, &name, 1), 0..3);
+        } else {
+            world.skip(2 * HOUR);
+        }
+        assert!(!hourly.run(&mut world).unwrap().kept.contains(&name));
+        assert_eq!(pins(&hourly.backups.objects), 0);
+    }
+}
+
+#[test]
+fn a_backup_does_not_expire_during_a_repair_or_its_first_verification() {
+    for (repairs, expired) in [(true, [0, 0]), (false, [0, 1])] {
+        let (mut world, hourly, _) = with_expiring_backup();
+        for expired in expired {
+            if repairs {
+                let image = world.image();
+                let stored = image.segments(image.topic("events").unwrap().id, 0).unwrap();
+                damage::delete(&world, stored.ranges()[0].object);
+            }
+            let (now, stores) = (world.now, [world.objects.clone(), hourly.backups.objects.clone()]);
+            let created = world.run(async move |client| {
+                let [store, destination] = stores.map(|objects| location(&client, now, objects));
+                let from = [distant(destination.clone(), true)];
+                let reader = async {
+                    if repairs {
+                        let options = Options { checksums: false, grace: 100 * 365 * DAY };
+                        assert_eq!(audit::repair(&store, &from, options).await.unwrap().damaged_objects, 0);
+                    } else {
+                        assert!(verify(&from[0], None, true).await.unwrap().is_clean());
+                    }
+                };
+                let schedule = async {
+                    store.env.sleep(ms(if repairs { 1_100 } else { 8_000 })).await;
+                    create_keeping(&store, &destination, None).await
+                };
+                futures::join!(reader, schedule).1
+            });
+            assert_eq!(created.unwrap().expired, expired, "repairs: {repairs}");
+            assert_eq!(pins(&hourly.backups.objects), 0);
+        }
+    }
 }
