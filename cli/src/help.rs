@@ -43,7 +43,7 @@ pub const BROKER: &str = "\
 Standard Kafka clients can connect to the broker. By default, it listens only on loopback.
 
   towpath broker --data /var/lib/towpath
-  towpath broker --data data --store s3://bucket/prefix --wal object
+  towpath broker --data data --store s3://bucket/prefix
   towpath broker --cluster --node-id 2 --store s3://bucket/prefix --listen 127.0.0.1:9093";
 
 pub const BROKER_STATUS: &str = "\

@@ -54,11 +54,7 @@ def add_broker(daemons: estate.Estate, node: str, node_id: int) -> str:
 def upgrade(daemons: estate.Estate, node: str, expected: dict[str, Any]) -> None:
     file = Path(daemons.work) / f"{node}.yaml"
     config = file.read_text()
-    if "wal: object" not in config:
-        # The released broker was killed. A clean stop uploads its disk WAL.
-        daemons.start(node)
-        expect(f"{node} stops", daemons.stop(node), 0)
-        config += "wal: object\n"
+    # The released broker was killed, so this start first uploads any disk WAL.
     file.write_text(config + 'cluster: { broker_principals: ["User:ANONYMOUS"] }\n')
     daemons.start(node)
     estate.keep_records(getattr(daemons, node), ["native"])

@@ -5,6 +5,7 @@
 
 mod advertised;
 mod data_directory;
+mod disk_wal;
 mod initial_defaults;
 mod outage;
 mod process;
@@ -387,6 +388,20 @@ async fn open_store(config: &BrokerConfig) -> Result<OpenStore, Problem> {
     Ok(OpenStore { url, client, wal_client, open_wal, start: Start::OfProcess })
 }
 
+/// Registers a broker that has no cluster, which fences its previous process. Returns the epoch.
+async fn register_alone(
+    registered: BrokerRegistered,
+    metadata: &Metadata,
+    membership: &Membership,
+) -> Result<i64, Problem> {
+    let node_id = registered.node_id;
+    membership.claim(&metadata.image(), node_id)?;
+    let image = metadata.propose(Entry::BrokerRegistered(registered)).await;
+    let image = image.map_err(|error| error.problem().within("the broker could not register itself"))?;
+    membership.registered(image.incarnation(node_id), metadata.clone());
+    Ok(image.broker_epoch(node_id))
+}
+
 async fn open(
     config: BrokerConfig,
     store: OpenStore,
@@ -433,9 +448,11 @@ async fn open(
         wal_fallback::claim_or_fall_back(storage, wal_client.as_deref(), &stores, &metadata.image(), start)
             .boxed()
             .await?;
-    let wal = WalLocation::claim(&storage, &metadata.image())?;
-    let (node_id, rack) = (config.node_id, config.rack.clone());
     let address = address(&host, port);
+    let alone =
+        BrokerRegistered { node_id: config.node_id, host, port, rack: config.rack.clone(), alone: true };
+    disk_wal::upload_before_switch(&storage, alone.clone(), &metadata, &membership, &stores).boxed().await?;
+    let wal = WalLocation::claim(&storage, &metadata.image())?;
     let (cluster, epoch) = if let Some(peers) = peers {
         let joined = Cluster::join(
             &config,
@@ -450,12 +467,7 @@ async fn open(
         let cluster = joined.boxed().await?;
         (Some(Arc::clone(&cluster)), cluster.me.epoch)
     } else {
-        membership.claim(&metadata.image(), node_id)?;
-        let registered = BrokerRegistered { node_id, host, port, rack, alone: true };
-        let image = metadata.propose(Entry::BrokerRegistered(registered)).await;
-        let image = image.map_err(|error| error.problem().within("the broker could not register itself"))?;
-        membership.registered(image.incarnation(node_id), metadata.clone());
-        (None, image.broker_epoch(node_id))
+        (None, register_alone(alone, &metadata, &membership).await?)
     };
     // If the start fails, the heartbeats must end, or no other broker would take over.
     let heartbeats = cluster.as_ref().map(|cluster| cluster.left.clone().drop_guard());

@@ -22,7 +22,7 @@ impl ClusterConfig {
         broker: &BrokerConfig,
         endpoints: &'a [Arc<Endpoint>],
     ) -> Result<&'a Endpoint, Problem> {
-        if broker.wal != WalKind::Object {
+        if broker.wal_kind() != WalKind::Object {
             return Err(Problem::new(
                 "a cluster cannot use the disk WAL, because no other broker could recover it",
                 "set `wal: object`",

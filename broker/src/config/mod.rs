@@ -88,8 +88,10 @@ pub struct BrokerConfig {
     /// `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX` (`--store`). If unset, the broker
     /// uses the directory `store` under `data`.
     pub store: Option<String>,
-    /// The location of the WAL: `disk` for the local disk, or `object` for the object store (`--wal`).
-    pub wal: WalKind,
+    /// The location of the WAL: `disk` for the local disk, or `object` for the object store (`--wal`). If
+    /// unset, it is `object` with a bucket as the store, with `wal_store` or in a cluster, and otherwise `disk`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wal: Option<WalKind>,
     /// A faster store for the object WAL, in the same form as `store` (`--wal-store`): for example an S3
     /// Express bucket, a premium blob container, or a folder on a shared file system. Every broker of a
     /// cluster must be able to write to it.
@@ -105,7 +107,7 @@ pub struct BrokerConfig {
     pub node_id: i32,
     /// The rack or availability zone that the broker reports (Kafka's `broker.rack`).
     pub rack: Option<String>,
-    /// Makes the broker one of several that share the store. Requires `wal: object`. Once a store has run as
+    /// Makes the broker one of several that share the store. Requires the object WAL. Once a store has run as
     /// a cluster, each of its brokers needs this key.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterConfig>,
@@ -170,7 +172,7 @@ impl Default for BrokerConfig {
             connections_max_reauth_ms: 0,
             data: PathBuf::from("towpath-data"),
             store: None,
-            wal: WalKind::Disk,
+            wal: None,
             wal_store: None,
             http: None,
             http_tls: None,
@@ -197,11 +199,22 @@ impl BrokerConfig {
         self.authorizer == Some(AuthorizerKind::Acls)
     }
 
+    /// The effective `wal`. A bucket outlives the broker's machine, and so must every acknowledged record.
+    pub fn wal_kind(&self) -> WalKind {
+        let is_local = |url: &String| url.starts_with("file:") || url.starts_with("memory:");
+        let has_bucket = !self.store.as_ref().is_none_or(is_local);
+        match self.wal {
+            Some(chosen) => chosen,
+            None if has_bucket || self.wal_store.is_some() || self.cluster.is_some() => WalKind::Object,
+            None => WalKind::Disk,
+        }
+    }
+
     /// The configuration of the storage, with what follows from the broker's own keys.
     pub fn storage(&self) -> StorageConfig {
         StorageConfig {
             node_id: self.node_id,
-            wal: self.wal,
+            wal: self.wal_kind(),
             wal_store: self.wal_store.as_ref().map(|url| url.trim_end_matches('/').to_owned()),
             wal_directory: self.data.join("wal"),
             wal_accept_loss: self.accept_wal_loss,

@@ -14,8 +14,8 @@ use crate::metadata::{Image, Metadata, WalImage, WalPosition};
 use crate::safeguard::Safeguard;
 use crate::storage::{
     DiskFileSystem, DiskWalSettings, FileSystem, ObjectWalBounds, ObjectWalSettings, ReadNewest,
-    Registration, Replayed, StorageConfig, Stores, Wal, WalKind, WalMetrics, WalOpenError, abandon_disk_wal,
-    check_disk_wal, fence_object_wal,
+    Registration, Replayed, StorageConfig, Stores, Wal, WalKind, WalMetrics, WalOpenError, check_disk_wal,
+    fence_object_wal, remove_sealed_disk_wal,
 };
 
 /// Where the WAL is, claimed for this process.
@@ -37,16 +37,12 @@ impl WalLocation {
                 check_disk_wal(&files, &disk_settings(config, image))?;
                 WalLocation::Disk(Arc::new(files))
             }
-            WalKind::Object => {
-                // A broker with a disk WAL notices its successor only at its next upload. If it runs on this
-                // machine, its lock shows that.
-                let other = unsealed(image, config.node_id, WalKind::Disk).is_some();
-                if other && config.wal_directory.is_dir() {
-                    drop(DiskFileSystem::open(&config.wal_directory)?);
-                }
-                WalLocation::Object
-            }
+            WalKind::Object => WalLocation::Object,
         })
+    }
+
+    pub(crate) fn has_unsealed_disk_wal(image: &Image, node_id: i32) -> bool {
+        unsealed(image, node_id, WalKind::Disk).is_some()
     }
 
     fn kind(&self) -> WalKind {
@@ -83,7 +79,9 @@ fn may_open(config: &StorageConfig, image: &Image) -> Result<(), WalOpenError> {
         WalKind::Disk => (WalKind::Object, ("object", "disk")),
         WalKind::Object => (WalKind::Disk, ("disk", "object")),
     };
-    if unsealed(image, config.node_id, other).is_none() || config.wal_accept_loss {
+    // A start uploads or abandons a disk WAL before it opens the object WAL, so an unsealed one has a new writer.
+    let may_abandon = config.wal_accept_loss && other == WalKind::Object;
+    if unsealed(image, config.node_id, other).is_none() || may_abandon {
         return Ok(());
     }
     Err(WalOpenError::OtherKind { bound: names.0, asked: names.1 })
@@ -180,20 +178,15 @@ impl Opening<'_> {
         Ok(())
     }
 
-    /// Abandons a disk WAL whose loss was accepted: its files, if they are on this machine, are renamed.
-    fn abandon_disk(&self, wal: &WalImage, metrics: &WalMetrics) -> Result<(), Problem> {
-        let (wal_id, folder) = (wal.wal_id, &self.config.wal_directory);
-        let here = folder.is_dir();
-        if here {
-            abandon_disk_wal(&DiskFileSystem::open(folder)?, metrics)?;
+    /// Nothing would ever overwrite the files of a replaced disk WAL, so they would keep erased records.
+    fn remove_replaced_disk_wal(&self) -> Result<(), WalOpenError> {
+        let replaced = self.metadata.image().wal(self.config.node_id).and_then(|wal| wal.replaced);
+        match replaced {
+            Some(sealed) if self.config.wal_directory.is_dir() => {
+                remove_sealed_disk_wal(&DiskFileSystem::open(&self.config.wal_directory)?, sealed)
+            }
+            _ => Ok(()),
         }
-        let (folder, from) = (folder.display(), wal.trimmed_to);
-        tracing::warn!(
-            %wal_id, %folder, here,
-            "disk WAL abandoned: the loss of its records from {from} on, which were not uploaded, was accepted; its \
-             files are kept as .abandoned"
-        );
-        Ok(())
     }
 
     /// Whether the store of an unsealed object WAL still has it. Otherwise the operator must accept the loss.
@@ -212,9 +205,6 @@ impl Opening<'_> {
     }
 
     async fn object(self, resources: WalResources) -> Result<(Wal, Vec<Replayed>), Problem> {
-        if let Some(wal) = unsealed(self.image, self.config.node_id, WalKind::Disk) {
-            self.abandon_disk(wal, &resources.metrics)?;
-        }
         let configured = self.config.wal_store.as_deref();
         let before = bound(self.image, self.config.node_id).and_then(|wal| Some((wal, wal.position?)));
         let continues = match before {
@@ -247,6 +237,9 @@ impl Opening<'_> {
         }
         // Before the first slot is written, so that a successor always looks for it.
         self.bind(wal_id, Some(position), url).await?;
+        if let Err(error) = self.remove_replaced_disk_wal() {
+            tracing::warn!("cannot remove the previous disk WAL, which is no longer needed: {error}");
+        }
         let settings = self.object_settings(wal_id, position, trimmed_to, url);
         Ok(Wal::open_object(stores.at(url).await?, settings, env, metrics).await?)
     }

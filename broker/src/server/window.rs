@@ -21,7 +21,7 @@ impl ProduceWindow {
     /// requests may wait.
     pub fn configured(config: &BrokerConfig) -> ProduceWindow {
         let window = ProduceWindow::of(config.limits.inflight_produces());
-        match (config.limits.inflight_produces_max, config.wal) {
+        match (config.limits.inflight_produces_max, config.wal_kind()) {
             (None, WalKind::Object) => window.with_small_requests(),
             _ => window,
         }
@@ -51,6 +51,9 @@ mod tests {
     fn only_the_default_of_the_object_wal_accepts_further_small_requests() {
         for (yaml, request_bytes, expected) in [
             ("wal: disk", 16 << 10, 64),
+            ("store: s3://bucket", 16 << 10, 512),
+            ("store: s3://bucket\nwal: disk", 16 << 10, 64),
+            ("store: file:///folder", 16 << 10, 64),
             ("wal: object", 1 << 20, 64),
             ("wal: object", 16 << 10, 512),
             ("wal: object", 100, 1_024),

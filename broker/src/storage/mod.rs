@@ -24,8 +24,8 @@ pub(crate) use wal::PutBudget;
 pub use wal::{
     DiskFileSystem, DiskWalSettings, FencedBy, FencedWal, FileSystem, FlushReason, KnownCrc, Lease,
     LeaseError, ObjectWalBounds, ObjectWalSettings, Owner, ReadNewest, Registration, Replayed, StoreFailure,
-    Wal, WalError, WalKind, WalOpenError, WalRecord, WriteGroup, abandon_disk_wal, check_disk_wal,
-    collect_object_wal, collect_unused_wal, fence_object_wal,
+    Wal, WalError, WalKind, WalOpenError, WalRecord, WriteGroup, check_disk_wal, collect_object_wal,
+    collect_unused_wal, fence_object_wal, remove_sealed_disk_wal,
 };
 
 pub(crate) use metrics::Names;

@@ -64,7 +64,7 @@ pub struct Arguments {
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// Location of the write-ahead log (WAL), which makes records durable before they are acknowledged
-    /// [default: disk]
+    /// [default: object for a bucket, disk for a folder]
     #[arg(long)]
     wal: Option<Wal>,
     /// Faster store for the WAL, such as an S3 Express bucket; implies --wal object [default: the main store]
@@ -217,11 +217,11 @@ fn configuration(arguments: Arguments) -> Result<BrokerConfig> {
     config.node_id = arguments.node_id.unwrap_or(config.node_id);
     config.rack = arguments.rack.or(config.rack);
     if arguments.wal_store.is_some() {
-        (config.wal_store, config.wal) = (arguments.wal_store, WalKind::Object);
+        (config.wal_store, config.wal) = (arguments.wal_store, Some(WalKind::Object));
     }
     if arguments.cluster {
         config.cluster.get_or_insert_default();
-        config.wal = WalKind::Object;
+        config.wal = Some(WalKind::Object);
     }
     if config.cluster.is_some() && config.store.is_none() && !config.data.join("store").exists() {
         let message = "a broker without a store would form a cluster of its own";
@@ -230,8 +230,8 @@ fn configuration(arguments: Arguments) -> Result<BrokerConfig> {
     config.trust_network |= arguments.trust_network;
     config.accept_wal_loss |= arguments.accept_wal_loss;
     config.wal = match arguments.wal {
-        Some(Wal::Disk) => WalKind::Disk,
-        Some(Wal::Object) => WalKind::Object,
+        Some(Wal::Disk) => Some(WalKind::Disk),
+        Some(Wal::Object) => Some(WalKind::Object),
         None => config.wal,
     };
     Ok(config)
@@ -313,7 +313,7 @@ mod tests {
                 .unwrap();
         assert_eq!((config.node_id, config.limits.connections_max), (7, 5));
         assert_eq!(config.listen, "127.0.0.1:2000".parse().unwrap());
-        assert_eq!(config.wal, WalKind::Object);
+        assert_eq!(config.wal_kind(), WalKind::Object);
     }
 
     #[test]
@@ -349,7 +349,10 @@ mod tests {
             "--advertise-host=four",
         ];
         let config = parsed(&line).unwrap();
-        assert_eq!((config.node_id, config.rack.as_deref(), config.wal), (4, Some("b"), WalKind::Object));
+        assert_eq!(
+            (config.node_id, config.rack.as_deref(), config.wal_kind()),
+            (4, Some("b"), WalKind::Object)
+        );
         assert!(config.cluster.is_some());
         assert!(parsed(&["--cluster"]).unwrap_err().to_string().contains("the same --store"));
         let advertised: Vec<_> =

@@ -10,8 +10,8 @@ use anyhow::{Context, Result};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use towpath_broker::BrokerConfig;
 use towpath_broker::config::ClusterConfig;
-use towpath_broker::{BrokerConfig, WalKind};
 use towpath_env::Env;
 use towpath_linker_base::cluster::brokers;
 use towpath_wire::client::{Client, ClientConfig, Security};
@@ -52,8 +52,7 @@ impl BrokerProcesses {
             let data = folder.join(format!("broker-{node_id}"));
             let file = data.with_extension("yaml");
             let cluster = Some(ClusterConfig::default());
-            let config =
-                BrokerConfig { node_id, listen, data, wal: WalKind::Object, cluster, ..base.clone() };
+            let config = BrokerConfig { node_id, listen, data, cluster, ..base.clone() };
             std::fs::write(&file, serde_json::to_vec(&config)?)?;
             processes.supervisors.spawn(supervise(node_id, file.clone(), processes.killed.subscribe()));
             processes.files.push(file);

@@ -55,7 +55,7 @@ async fn broker(side: Side) {
         listen: address(side).parse().unwrap(),
         data: side.to_string().into(),
         store: Some(format!("memory://{side}")),
-        wal: WalKind::Object,
+        wal: Some(WalKind::Object),
         ..BrokerConfig::default()
     };
     config.storage.wal_flush_interval_ms = Some(1);

@@ -19,7 +19,7 @@ fn config(wal: WalKind, data: &Path) -> BrokerConfig {
         listen: "127.0.0.1:0".parse().unwrap(),
         data: data.to_owned(),
         store: Some(format!("file://{}/store", data.display())),
-        wal,
+        wal: Some(wal),
         storage: StorageConfig { wal_lease: Duration::from_millis(400), ..StorageConfig::default() },
         ..BrokerConfig::default()
     }
@@ -164,32 +164,38 @@ async fn the_disk_wal_of_a_running_broker_is_not_abandoned_for_an_object_wal() {
 }
 
 #[tokio::test]
-async fn a_disk_wal_abandoned_for_an_object_wal_is_kept_under_another_name() {
-    let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let lost = start(WalKind::Disk, folder.path()).await;
-    let mut client = RawClient::connect(&lost).await;
-    create(&mut client, "orders", 1).await;
-    assert_eq!(produce(&mut client, 0, batch(1, 10)).await.error_code, 0);
-    // As after a machine crash: the files are not sealed, and no process has the folder locked.
-    let wal = other.path().join("wal");
-    std::fs::create_dir(&wal).unwrap();
-    for file in std::fs::read_dir(folder.path().join("wal")).unwrap().map(Result::unwrap) {
-        if file.file_name().to_string_lossy().ends_with(".wal") {
-            std::fs::copy(file.path(), wal.join(file.file_name())).unwrap();
+async fn the_disk_wal_of_a_crashed_broker_is_uploaded_and_removed_before_the_object_wal_opens() {
+    for (has_files, accept_wal_loss) in [(true, false), (true, true), (false, true)] {
+        let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let lost = start(WalKind::Disk, folder.path()).await;
+        let mut client = RawClient::connect(&lost).await;
+        create(&mut client, "orders", 1).await;
+        assert_eq!(produce(&mut client, 0, batch(3, 10)).await.error_code, 0);
+        let store = config(WalKind::Disk, folder.path()).store;
+        let elsewhere = |wal| BrokerConfig { store: store.clone(), ..config(wal, other.path()) };
+        let refused = Broker::start(elsewhere(WalKind::Object), Env::real()).await.err().expect("a refusal");
+        assert!(refused.fix().unwrap().contains("--accept-wal-loss"), "{refused}");
+        // As after a machine crash: the files are not sealed, and no process has the folder locked.
+        let wal = other.path().join("wal");
+        std::fs::create_dir_all(&wal).unwrap();
+        for file in std::fs::read_dir(folder.path().join("wal")).unwrap().map(Result::unwrap) {
+            if has_files && file.file_name().to_string_lossy().ends_with(".wal") {
+                std::fs::copy(file.path(), wal.join(file.file_name())).unwrap();
+            }
         }
+        let switching = BrokerConfig { accept_wal_loss, ..elsewhere(WalKind::Object) };
+        let broker = Broker::start(switching, Env::real()).await.unwrap();
+        let end = if has_files { 3 } else { 0 };
+        assert_eq!(produce(&mut RawClient::connect(&broker).await, 0, batch(1, 10)).await.base_offset, end);
+        let left = Vec::from_iter(std::fs::read_dir(&wal).unwrap().map(|file| file.unwrap().file_name()));
+        assert_eq!(left, ["lock"]);
+        broker.stop().await;
+        // A disk WAL can follow again.
+        let broker = Broker::start(elsewhere(WalKind::Disk), Env::real()).await.unwrap();
+        assert_eq!(log_end(&broker, 0), end + 1);
+        broker.stop().await;
+        lost.stop().await;
     }
-    let store = config(WalKind::Disk, folder.path()).store;
-    let elsewhere = |wal| BrokerConfig { store: store.clone(), ..config(wal, other.path()) };
-    let abandons = BrokerConfig { accept_wal_loss: true, ..elsewhere(WalKind::Object) };
-    let broker = Broker::start(abandons, Env::real()).await.unwrap();
-    let names = std::fs::read_dir(&wal).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
-    let (aside, left): (Vec<_>, Vec<_>) =
-        names.filter(|name| name.contains(".wal")).partition(|name| name.ends_with(".abandoned"));
-    assert!(!aside.is_empty() && left.is_empty(), "{aside:?} {left:?}");
-    broker.stop().await;
-    // A disk WAL can follow again.
-    Broker::start(elsewhere(WalKind::Disk), Env::real()).await.unwrap().stop().await;
-    lost.stop().await;
 }
 
 #[tokio::test]

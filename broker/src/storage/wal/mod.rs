@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 #[cfg(test)]
 pub(crate) use disk::FaultyFileSystem;
-pub use disk::{DiskFileSystem, DiskWalSettings, FileSystem, abandon_disk_wal, check_disk_wal};
+pub use disk::{DiskFileSystem, DiskWalSettings, FileSystem, check_disk_wal, remove_sealed_disk_wal};
 pub use error::{FencedBy, StoreFailure, WalError, WalOpenError};
 pub(crate) use frame::remaining_frames;
 pub use lease::{Lease, LeaseError};
@@ -44,7 +44,7 @@ use crate::background::Background;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WalKind {
-    /// Files on this node's disk, one `fdatasync` per group. The default.
+    /// Files on this node's disk, one `fdatasync` per group.
     #[default]
     Disk,
     /// Objects in the store, created by put-if-absent.

@@ -287,3 +287,15 @@ fn a_broker_starts_late_if_each_listing_takes_twelve_seconds() {
         assert_has(&mut world, 0..3);
     }
 }
+
+#[test]
+fn a_broker_with_only_a_bucket_loses_no_record_with_its_machine() {
+    let machines = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut world = start(|config| config.data = machines[0].path().to_owned());
+    assert_eq!((world.config.wal, &world.config.cluster), (None, &None));
+    produce(&mut world, 0..5);
+    world.kill(1);
+    world.config.data = machines[1].path().to_owned();
+    world.start_all(1..=1);
+    assert_has(&mut world, 0..5);
+}

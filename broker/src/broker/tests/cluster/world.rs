@@ -74,7 +74,6 @@ pub fn ms(milliseconds: u64) -> Duration {
 impl World {
     pub fn new(seed: u64) -> World {
         let mut config = BrokerConfig {
-            wal: crate::WalKind::Object,
             store: Some("s3://simulated".to_owned()),
             cluster: Some(Default::default()),
             ..BrokerConfig::default()

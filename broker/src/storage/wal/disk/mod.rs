@@ -136,12 +136,10 @@ fn recover(
     settings: &DiskWalSettings,
     each: &mut dyn FnMut(Replayed),
 ) -> Result<Found, WalOpenError> {
-    let mut found = find(files)?;
-    if found.wal_id.is_some() && found.wal_id == settings.sealed && settings.expected.is_none() {
-        tracing::info!("removing an old disk WAL; all its records are in the store");
-        each_file(files, "remove", |name| files.remove(name))?;
-        found = find(files)?;
+    if let (Some(sealed), None) = (settings.sealed, settings.expected) {
+        remove_sealed_disk_wal(files, sealed)?;
     }
+    let mut found = find(files)?;
     settings.refuse_other(&found)?;
     // The files may have been read from the page cache only: sync them before anything relies on their
     // records.
@@ -170,12 +168,14 @@ fn abandon(files: &dyn FileSystem) -> Result<(), WalOpenError> {
     each_file(files, "rename", |name| files.rename(name, &format!("{name}{ABANDONED}")))
 }
 
-/// Renames the files of a disk WAL that is abandoned for an object WAL, and updates the metric of abandoned
-/// files.
-pub fn abandon_disk_wal(files: &dyn FileSystem, metrics: &WalMetrics) -> Result<(), WalOpenError> {
-    abandon(files)?;
-    metrics.abandoned_files.set(abandoned(files) as i64);
-    Ok(())
+/// Removes the files if they belong to this WAL, all of whose records are in the store.
+pub fn remove_sealed_disk_wal(files: &dyn FileSystem, sealed: Uuid) -> Result<(), WalOpenError> {
+    if find(files)?.wal_id != Some(sealed) {
+        return Ok(());
+    }
+    tracing::info!("removing an old disk WAL; all its records are in the store");
+    remove_leftovers(files).map_err(WalOpenError::io(listing(files)))?;
+    each_file(files, "remove", |name| files.remove(name))
 }
 
 /// Calls `act` with each file of the WAL.
