@@ -12,7 +12,7 @@ use towpath_shared_log::CHECK_FOLDER;
 
 use super::{Account, AuditError, Finding, FindingKind};
 use crate::backup::is_pin;
-use crate::metadata::{Contents, Image, ObjectId, WalImage};
+use crate::metadata::{Contents, Image, ObjectId, ReachedVersion, WalImage};
 use crate::partition::{segment_of_snapshot, snapshot_keys};
 
 /// Folders of the linking service in the same store.
@@ -233,6 +233,7 @@ fn classify(
             None => orphan(name, listed),
         },
         [_] if is_pin(name) => ("pins of backups that are being read", None),
+        _ if name == ReachedVersion::KEY => ("version of the metadata log", None),
         ["wal-claims", _] => ("identities of WAL stores", None),
         ["identity", _] => ("identity of the store", None),
         ["sources", _] => ("what is known about source clusters", None),

@@ -36,7 +36,9 @@ use self::index::{Unsealed, unseal_all};
 pub use self::repair::{accept_loss, repair, repair_restored};
 use crate::backup::Location;
 use crate::maintenance::{JobError, orphans};
-use crate::metadata::{Contents, Image, Metadata, ObjectId, OpenError, SegmentRange, SnapshotAt};
+use crate::metadata::{
+    Contents, Image, Metadata, ObjectId, OpenError, ReachedVersion, SegmentRange, SnapshotAt,
+};
 use crate::partition::{is_snapshot, snapshot_keys};
 use crate::storage::{SegmentError, SegmentStore, Stores, open_by_url};
 
@@ -229,6 +231,7 @@ pub(crate) async fn audit_stores(stores: &Stores, options: Options) -> Result<Au
 /// Audits what was listed.
 async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Result<Audit, AuditError> {
     let (store, env) = (stores.main.clone(), stores.env.clone());
+    let reached = ReachedVersion::read(&*store, &env).await.map_err(AuditError::Store)?;
     let image = Metadata::replay(store.clone(), env.clone()).await?;
     if image.cluster_id.is_empty() {
         return Err(AuditError::NoCluster);
@@ -240,6 +243,12 @@ async fn audit_of(mut listing: Listing, stores: &Stores, options: Options) -> Re
     let accounted = listing.account(&image, is_complete).into_iter();
     let (mut orphans, mut findings): (Vec<_>, Vec<_>) =
         accounted.partition(|finding| finding.kind == FindingKind::Orphan);
+    // A hole ends the log early too, but has another fix.
+    if let Err(problem) = reached.check(&image)
+        && findings.iter().all(|finding| finding.kind != FindingKind::LogHole)
+    {
+        findings.push(Finding::of(FindingKind::LogHole, ReachedVersion::KEY, problem.message));
+    }
     // While brokers run, a young segment may still be committed.
     if is_complete && image.has_only_sealed_wals() {
         orphans.extend(unexplained_segments(&segments, &image, &listing).await);

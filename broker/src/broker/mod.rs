@@ -44,7 +44,7 @@ use crate::forward::Forwarding;
 use crate::group::Groups;
 use crate::handover::Handover;
 use crate::metadata::entry::BrokerRegistered;
-use crate::metadata::{Entry, Metadata, log_options};
+use crate::metadata::{Entry, Metadata, ReachedVersion, log_options};
 use crate::metrics::ServerMetrics;
 use crate::partition::{Partitions, WalLocation};
 use crate::progress::with_progress;
@@ -177,6 +177,12 @@ impl Broker {
         front.spawn_until("the check of put-if-absent", shared.stopping.clone(), Box::pin(conditions));
         let log = store_watch::watch_metadata_log(Arc::clone(&shared));
         front.spawn_until("the check of the metadata log", shared.stopping.clone(), Box::pin(log));
+        let versions = store_watch::record_reached_versions(Arc::clone(&shared));
+        front.spawn_until(
+            "the record of the metadata's version",
+            shared.stopping.clone(),
+            Box::pin(versions),
+        );
         let broker = Broker { shared, process, connections, listener: front };
         let BrokerState { config, store_url, .. } = &*broker.shared;
         tracing::info!(address = %broker.address(), node = config.node_id, store = store_url, "broker ready");
@@ -315,7 +321,11 @@ async fn shut_down(shared: &BrokerState, connections: Option<&TaskTracker>) {
     if let Some(cluster) = &shared.cluster {
         cluster.leave().await;
     }
-    let _ = timeout(limit, shared.metadata.checkpoint_if_stopped()).await;
+    let stopped = futures::future::join(
+        shared.metadata.checkpoint_if_stopped(),
+        store_watch::record_version_if_stopped(shared).boxed(),
+    );
+    let _ = timeout(limit, stopped).await;
     shared.forwarding.close();
 }
 
@@ -420,7 +430,10 @@ async fn open(
     let stores = Stores::of_broker(store.clone(), &store_url, open_wal, env.clone());
     let report = |elapsed_s: u64| tracing::info!(store = store_url, elapsed_s, "checking the object store");
     let probe = with_progress(&env, towpath_shared_log::probe(&store, &env), report);
-    probe.await.map_err(|error| error.problem())?;
+    // The probe's error explains a wrong setting better, so it comes first.
+    let reached = ReachedVersion::read(&*store, &env).map(Ok).boxed();
+    let (_, reached) = futures::future::try_join(probe, reached).await.map_err(|error| error.problem())?;
+    let reached = reached?;
     let report = |elapsed_s: u64| {
         let reads = objects.requests.with_label_values(&["metadata", "get"]).get();
         tracing::info!(reads, elapsed_s, "replaying the metadata log");
@@ -433,6 +446,13 @@ async fn open(
     let metadata = Metadata::open_with(checked_store.clone(), env.clone(), config.node_id, options);
     let metadata = with_progress(&env, metadata, report);
     let metadata = metadata.await.map_err(|error| error.problem())?;
+    if let Err(problem) = reached.check(&metadata.image()) {
+        if !config.accept_wal_loss {
+            return Err(problem);
+        }
+        tracing::error!(error = problem.message, "continuing after an accepted data loss");
+        ReachedVersion(metadata.image().version).write(&*store, &env).boxed().await?;
+    }
     Authorizer::check_omission(&config, &metadata.image())?;
     // Other brokers and the next start name this one by its first listener.
     let (host, port) = endpoints[0].advertised.clone();

@@ -1,5 +1,5 @@
 //! Keeps verifying what the start has verified once: that the stores enforce put-if-absent, and that the metadata log
-//! can be replayed.
+//! can be replayed. Also records the version from which the next start notices a rollback of that log.
 //!
 //! A check precedes each entry of the metadata log, and each takeover begins with such an entry. The WAL's slots
 //! therefore need no check of their own, which would delay every acknowledgement.
@@ -12,13 +12,16 @@ use towpath_env::Problem;
 use towpath_shared_log::{CheckedStore, IntegrityCheck};
 
 use crate::jobs::Job;
-use crate::metadata::LogWatch;
+use crate::metadata::{Image, LogWatch, ReachedVersion};
 use crate::state::BrokerState;
 use crate::storage::WalError;
 
 /// Of the checks while the broker acknowledges records. In the main store they only stop the broker sooner.
 const MAIN_STORE_INTERVAL: Duration = Duration::from_secs(30);
 const WAL_STORE_INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest time between two records of the metadata's version. Until a commit's version is recorded, the WAL must
+/// keep the uploaded records, so this is well below the grace period of a WAL store.
+const VERSION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Ends all acknowledgements once a store has lost put-if-absent. [`super::Broker::failed`] then stops the broker.
 pub(super) async fn watch_put_if_absent(broker: Arc<BrokerState>) {
@@ -88,6 +91,36 @@ pub(super) async fn watch_metadata_log(broker: Arc<BrokerState>) {
                 );
             }
             Err(problem) => tracing::warn!("cannot check the metadata log; retrying in a minute: {problem}"),
+        }
+    }
+}
+
+pub(super) async fn record_reached_versions(broker: Arc<BrokerState>) {
+    let interval = VERSION_INTERVAL.min(broker.config.storage.delete_grace / 3).max(Duration::from_secs(1));
+    let mut recorded = ReachedVersion::default();
+    loop {
+        let is_due = |image: &Image| image.version > recorded.0 && image.is_controller(broker.config.node_id);
+        broker.metadata.wait_for(is_due).await;
+        recorded = record_version(&broker).await.unwrap_or(recorded);
+        broker.env.sleep(interval).await;
+    }
+}
+
+/// No controller follows the last broker that stops.
+pub(super) async fn record_version_if_stopped(broker: &BrokerState) {
+    if broker.metadata.image().has_only_sealed_wals() {
+        record_version(broker).await;
+    }
+}
+
+async fn record_version(broker: &BrokerState) -> Option<ReachedVersion> {
+    let version = ReachedVersion(broker.metadata.image().version);
+    match version.write(&*broker.partitions.shared.stores.main, &broker.env).await {
+        Ok(()) => Some(version),
+        Err(problem) => {
+            // The entries of the log go to the same store, and their writers report an outage.
+            tracing::info!("cannot record the version of the metadata: {problem}");
+            None
         }
     }
 }

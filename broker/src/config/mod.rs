@@ -135,8 +135,8 @@ pub struct BrokerConfig {
     pub groups: GroupConfig,
     /// Limits and timeouts of the transaction coordinator.
     pub transactions: TransactionConfig,
-    /// Starts the broker even if the WAL that the store refers to is missing or damaged
-    /// (`--accept-wal-loss`). Records that were not uploaded from that WAL are lost.
+    /// Starts the broker even if the WAL that the store refers to is missing or damaged, or if the metadata is
+    /// older than the segments (`--accept-wal-loss`). The affected records are lost.
     pub accept_wal_loss: bool,
     /// Settings of the WAL, uploads, caches, merging and compaction.
     pub storage: StorageConfig,

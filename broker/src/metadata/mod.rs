@@ -20,6 +20,7 @@ mod links;
 mod objects;
 pub(crate) mod portable;
 mod producer_id_range;
+mod rollback;
 #[cfg(test)]
 mod scale;
 mod segments;
@@ -49,6 +50,7 @@ pub(crate) use integrity::LogWatch;
 pub use links::{LinkProgress, ProducerHold, SourceProducer};
 pub use objects::{Contents, ObjectId, ObjectImage, Objects, SealedObject, Totals};
 pub use producer_id_range::PRODUCER_ID_FIRST;
+pub(crate) use rollback::ReachedVersion;
 pub use segments::{PartitionSegments, SegmentRange, Span};
 pub(crate) use service::log_options;
 pub use service::{Metadata, OpenError, ProposeError};

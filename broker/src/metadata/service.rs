@@ -145,7 +145,8 @@ impl Metadata {
     /// For a command that changes the metadata beside the brokers. It creates no cluster and no checkpoint.
     /// Running brokers read its entries within five seconds.
     pub async fn open_existing(store: Arc<dyn ObjectStore>, env: Env) -> Result<Metadata, Problem> {
-        let opened = Metadata::open_with(store, env, super::portable::NO_BROKER, log_options()).await;
+        let opened =
+            Metadata::open_with(store.clone(), env.clone(), super::portable::NO_BROKER, log_options()).await;
         let metadata = opened.map_err(|error| error.problem())?;
         if metadata.image().cluster_id.is_empty() {
             return Err(Problem::new(
@@ -153,6 +154,8 @@ impl Metadata {
                 "pass the URL that the broker was started with (--store); in a copy, check the folder `metadata`",
             ));
         }
+        let reached = super::ReachedVersion::read(&*store, &env).await?;
+        reached.check(&*metadata.refresh().await.map_err(|error| error.problem())?)?;
         Ok(metadata)
     }
 

@@ -23,6 +23,7 @@ use towpath_env::Env;
 
 use super::cost::{RequestCost, StorePrices};
 use super::metrics::Names;
+use crate::metadata::ReachedVersion;
 
 /// S3 deletes this many objects with one request. Other stores are counted in the same way.
 const BULK_DELETE_MAX: usize = 1_000;
@@ -121,6 +122,7 @@ struct CountingStore {
 /// The kind of an object, by its folder.
 fn kind_of(path: Option<&Path>) -> &'static str {
     match path.and_then(|path| path.as_ref().split('/').next()) {
+        Some("segments") if path.is_some_and(|path| path.as_ref() == ReachedVersion::KEY) => "other",
         Some("segments") => "segment",
         Some("snapshots") => "snapshot",
         Some("metadata") => "metadata",

@@ -73,7 +73,7 @@ pub struct Arguments {
     /// Address that serves /healthz, /readyz and /metrics [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
-    /// Start even if the previous WAL is missing or damaged; records that were not uploaded from it are lost
+    /// Start even if the previous WAL is missing or damaged, or the metadata is an old copy; the affected records are lost
     #[arg(long)]
     accept_wal_loss: bool,
     /// YAML configuration file; command-line options override its keys

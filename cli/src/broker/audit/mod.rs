@@ -196,6 +196,12 @@ fn fix_of(finding: &Finding, command: &str) -> Option<String> {
         Some(format!(
             "no metadata is lost, and the checkpoint can be rebuilt\n  fix: {command} --accept-loss 0"
         ))
+    } else if finding.kind == FindingKind::LogHole && finding.object.starts_with("segments/") {
+        Some(
+            "the metadata log ends too early, so this audit is incomplete\n  fix: put the newest state of the folder \
+             `metadata` back, or make a new cluster with `towpath broker restore`"
+                .to_owned(),
+        )
     } else if finding.kind == FindingKind::LogHole {
         Some(format!(
             "an entry of the metadata log is missing, so this audit is incomplete\n  fix: put it back from its spare: \

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use object_store::memory::InMemory;
+use towpath_env::Env;
 use towpath_shared_log::fault::Faults;
 use towpath_wire::batch::BatchBuilder;
 use uuid::Uuid;
@@ -13,7 +14,10 @@ use super::backup_workload::Backups;
 use super::backups::{assert_has, corrupt, get, keys, produce, put, remove};
 use super::damage::{self, start, write};
 use super::deleted_topics;
+use super::store_client::Hold;
 use super::world::{HEALTHY, World, ms};
+use crate::audit::{Options, audit};
+use crate::metadata::ReachedVersion;
 use crate::storage::{SegmentStore, StorageConfig};
 
 /// The store dates its objects by the real clock, so the sweep finds them old only after this time.
@@ -23,6 +27,15 @@ const CHECK_TIME: Duration = Duration::from_secs(70);
 
 fn remove_all(store: &InMemory, folder: &str) {
     keys(store, folder).iter().for_each(|key| remove(store, key));
+}
+
+fn segments(store: &InMemory) -> Vec<String> {
+    keys(store, "segments").into_iter().filter(|key| key != ReachedVersion::KEY).collect()
+}
+
+fn replace_folder(store: &InMemory, folder: &str, from: &InMemory) {
+    remove_all(store, folder);
+    keys(from, folder).iter().for_each(|key| put(store, key, get(from, key)));
 }
 
 fn start_error(world: &mut World) -> String {
@@ -46,6 +59,60 @@ fn no_cluster_is_created_over_the_objects_of_another() {
     for key in [keys(&whole, "metadata"), keys(&whole, "wal")].concat() {
         put(&world.objects, &key, get(&whole, &key));
     }
+    world.start_all(1..=1);
+    assert_has(&mut world, 0..3);
+}
+
+#[test]
+fn nothing_is_written_to_metadata_that_has_returned_to_an_earlier_state() {
+    for (brokers, stops_cleanly) in [(1, true), (1, false), (3, true), (3, false)] {
+        let mut world = start(|config| {
+            config.cluster = (brokers > 1).then(Default::default);
+            config.storage.segment_age_max = ms(1_000);
+            config.storage.delete_grace = ms(3_000);
+        });
+        world.start_all(2..=brokers);
+        produce(&mut world, 0..2);
+        world.run_for(ms(5_000));
+        let earlier = world.objects.fork();
+        produce(&mut world, 2..8);
+        if stops_cleanly {
+            (1..=brokers).for_each(|node_id| world.stop(node_id));
+            remove_all(&world.objects, "wal");
+        } else {
+            world.run_for(ms(10_000));
+            (1..=brokers).for_each(|node_id| world.kill(node_id));
+        }
+        let newest = world.objects.fork();
+        replace_folder(&world.objects, "metadata", &earlier);
+
+        // A supervisor repeats the start, and the schedule repeats the backup.
+        for _ in 0..2 {
+            assert!(start_error(&mut world).contains("older than the segments"), "{:?}", world.exits);
+            assert!(Backups::default().take(&mut world).unwrap_err().message.contains("older than"));
+        }
+        let (objects, options) = (world.objects.clone(), Options { checksums: false, grace: CENTURY });
+        let audited = world.run(async move |_| audit(objects, Env::seeded(0, 0), options).await);
+        assert!(audited.unwrap().findings.iter().any(|finding| finding.what.contains("older than")));
+        assert_eq!(keys(&world.objects, "metadata"), keys(&earlier, "metadata"));
+        assert_eq!(keys(&world.objects, "segments"), keys(&newest, "segments"));
+
+        replace_folder(&world.objects, "metadata", &newest);
+        world.start_all(1..=brokers);
+        assert_has(&mut world, 0..8);
+    }
+}
+
+#[test]
+fn an_upload_that_crashed_before_its_commit_does_not_stop_the_next_start() {
+    let mut world = start(|config| config.storage.segment_age_max = ms(1_000));
+    produce(&mut world, 0..3);
+    world.network.held.lock().insert((1, Hold::MetadataPuts));
+    world.until("the segment is put", |world| !segments(&world.objects).is_empty());
+    world.run_for(ms(11_000));
+    assert_eq!(world.image().objects.len(), 0);
+    world.kill(1);
+    world.network.held.lock().clear();
     world.start_all(1..=1);
     assert_has(&mut world, 0..3);
 }
@@ -81,6 +148,10 @@ fn the_sweep_stops_at_segments_that_are_newer_than_the_metadata() {
             remove(&world.objects, &input);
         }
         let segments = keys(&world.objects, "segments");
+        if newer != "records at reused offsets" {
+            assert!(start_error(&mut world).contains("older than the segments"), "{newer}");
+        }
+        world.config.accept_wal_loss = true;
         world.start_all(1..=1);
         world.tick = ms(1_000);
         world.run_for(ms(400_000));
@@ -137,7 +208,7 @@ fn the_sweep_stops_at_many_more_orphans_than_crashes_leave() {
         }
         world.skip(CENTURY);
         world.run_for(ms(10_000));
-        assert_eq!(keys(&world.objects, "segments").is_empty(), is_deleted, "{orphans} orphans");
+        assert_eq!(segments(&world.objects).is_empty(), is_deleted, "{orphans} orphans");
     }
 }
 
