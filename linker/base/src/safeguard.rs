@@ -6,6 +6,8 @@
 pub enum Safeguard {
     /// Members commit and give up their partitions before the holder removes them.
     OrderlyStop,
+    /// A move is undone instead of removing a member that is still processing its last poll.
+    SlowMembersSpared,
     /// A group moves only when the other side has its records.
     Drain,
     /// Committed offsets are translated with the offset map.

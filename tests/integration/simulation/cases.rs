@@ -15,7 +15,7 @@ use crate::network::{self, Disturbance};
 use crate::operator::{Operator, cut_over_the_rest, until};
 use crate::producer::{Producer, produce_for};
 use crate::world::{self, Host, NEVER, sleep};
-use crate::{checker, crash_loops, expired_holds, faults, growth, seed, storage};
+use crate::{checker, crash_loops, expired_holds, faults, growth, seed, slow_members, storage};
 
 pub const PRODUCER_CUTOVER: Command = Command::MoveProducers(MoveKind::Cutover);
 
@@ -55,6 +55,8 @@ pub enum Case {
     CrashLoop,
     /// The service gets almost no processor time, while both clusters are healthy.
     StarvedService,
+    /// See [`slow_members`].
+    SlowMembers,
 }
 
 impl Case {
@@ -77,6 +79,7 @@ impl Case {
             DelayedEviction,
             CrashLoop,
             StarvedService,
+            SlowMembers,
         ];
         all.into_iter().find(seed::is_named)
     }
@@ -133,6 +136,7 @@ impl Case {
             Case::HoldsExpire => expired_holds::run(operator).await,
             Case::CrashLoop => crash_loops::run(operator).await,
             Case::StarvedService => starve_service().await,
+            Case::SlowMembers => slow_members::run(operator).await,
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::ledger::{Fate, Fetch, LEDGER, RecordId, TenureId};
 use crate::producer::Producer;
 use crate::seed::noise;
 use crate::world::{now, sleep};
-use crate::{assignor, crash_loops, topics};
+use crate::{assignor, crash_loops, slow_members, topics};
 
 const HEARTBEAT_MS: u64 = 1_000;
 const COMMIT_MS: u64 = 2_000;
@@ -139,6 +139,9 @@ impl Consumer {
         }
         if !crate::lasting_causes::do_consumers_hang() {
             self.consume().await?;
+        }
+        if slow_members::remaining_work_ms() > 0 && !self.positions.is_empty() {
+            sleep(slow_members::remaining_work_ms()).await;
         }
         sleep((300 + noise(900)).min(self.heartbeat_at.saturating_sub(now()))).await;
         Ok(())

@@ -44,6 +44,7 @@ mod restarts;
 mod runner;
 mod safeguards;
 mod seed;
+mod slow_members;
 mod storage;
 mod threads;
 mod topics;

@@ -112,6 +112,14 @@ impl LinkedGroup {
             "the group has not moved; a stream thread was busy, missed a SyncGroup response during the stop, or has ended \
              and is still a member: wait for its session.timeout.ms or raise pause_max, then run the command again"
                 .into()
+        } else if results.hold_timed_out && results.preflight.could_remove_members(&self.group) {
+            format!(
+                "the group has not moved, because a member did not stop in time; if it is slow, raise groups[{}].pause_max \
+                 above the time of one poll and link the plan again; if it has crashed, wait for its session.timeout.ms; \
+                 then run the command again, or pass --accept orderly-stop, which removes the members and redelivers their \
+                 uncommitted records",
+                self.group.name
+            )
         } else if results.has_reached_pause_max {
             format!(
                 "the group has not moved; run the command again when its members and the clusters are less busy, or raise \

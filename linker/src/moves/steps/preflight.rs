@@ -17,7 +17,7 @@ use towpath_plans::gates::{
     DEFAULT_REBALANCE_DELAY_MS, GateContext, GateName, GateReport, HeldProducers, HeldReturnObserved, Risk,
     Verdict, evaluate, evaluate_held_return,
 };
-use towpath_plans::model::{FenceMode, GroupPlan, format_duration};
+use towpath_plans::model::{FenceMode, GroupPlan, StopMode, format_duration};
 use towpath_plans::transition::{Event, GroupMove, MoveKind};
 use towpath_wire::client::{To, TopicPartition};
 
@@ -55,6 +55,8 @@ pub struct Preflight {
     pub(in crate::moves) cannot_hold: bool,
     /// Whether the side that the group leaves has no members.
     has_no_members: bool,
+    /// See [`Preflight::removes_late_members`].
+    spares_members: bool,
     /// How far the move may exceed `pause_max`. The gate `pause` and the move use the same value.
     extra_pause: Option<Duration>,
     /// See [`committing_assignments`]; empty if the members were not described.
@@ -146,14 +148,41 @@ impl Preflight {
                 extra.as_secs_f32()
             ));
         }
-        // An armed move is unattended, so it must not cause the redelivery of a slow member's batch.
-        let spares_members = self.is_armed && !record.verb.is_some_and(|verb| has_stale_members(group, verb));
-        group.target.pause_limit.set_spares_members(spares_members || self.hold.is_some());
+        let verb = record.verb.unwrap_or(MoveKind::Cutover);
+        self.spares_members = !self.removes_late_members(group, verb);
+        group.target.pause_limit.set_spares_members(self.spares_members);
         let before = match record.verb {
             Some(MoveKind::Rollback) => positions_of(&group.target.describe().await?),
             _ => group.source.positions().await?,
         };
         Ok(Event::GatesPassed { before })
+    }
+
+    /// Whether members that do not stop in time are removed. Otherwise the move is undone. Kafka does not show
+    /// whether such a member is dead or still processes its last poll, whose records a removal would redeliver.
+    fn removes_late_members(&self, group: &LinkedGroup, verb: MoveKind) -> bool {
+        if self.hold.is_some() {
+            return false;
+        }
+        if has_stale_members(group, verb) || Safeguard::SlowMembersSpared.is_off() {
+            return true;
+        }
+        // An armed move is repeated until the members stop in time, or their sessions have ended.
+        if self.is_armed {
+            return false;
+        }
+        // These alarms name this move as their fix. The group already fails to commit, and consumers that keep
+        // crashing would have every attempt undone.
+        let ends_outage = group.rollout.has_stopped(verb)
+            || (verb == MoveKind::Rollback && group.rollout.stalled_alarm().is_some());
+        ends_outage || self.accepted.contains(&Risk::OrderlyStop)
+    }
+
+    /// Whether `--accept orderly-stop` would have made the move remove the members that it has waited for.
+    pub(in crate::moves) fn could_remove_members(&self, group: &GroupPlan) -> bool {
+        let has_waited = self.spares_members && !self.has_no_members && !self.cannot_hold;
+        let is_by_hand = !self.is_armed && !self.is_drill && self.hold.is_none();
+        has_waited && is_by_hand && group.held() == Some(StopMode::InOrder)
     }
 
     /// How far the move of a group that has already stopped may exceed `pause_max`. To undo it would only
