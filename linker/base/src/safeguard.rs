@@ -16,6 +16,8 @@ pub enum Safeguard {
     TopicIds,
     /// The fence is confirmed directly before the switch.
     FenceConfirmed,
+    /// After an expired hold, a moved group does not consume again what it has consumed on the source.
+    HigherOffsets,
     /// The switch of a cutover commits the final offsets on the target.
     FinalsOnTarget,
     /// A rollback commits the final offsets on the source.

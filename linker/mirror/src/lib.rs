@@ -48,6 +48,7 @@ use towpath_wire::client::admin::{OffsetSpec, empty_tails, list_offset};
 use towpath_wire::client::{Client, ClientError, TopicPartition};
 
 use crate::idle::SharedCluster;
+use crate::limits::holds::HoldLeases;
 use crate::limits::pace::FetchLimits;
 use crate::maps::{Both, Maps};
 use crate::partition::route::{BrokerRoute, RouteKey};
@@ -128,6 +129,7 @@ pub struct Mirror {
     pub limits: Limits,
     fetch_limits: FetchLimits,
     awaited: awaited::Awaited,
+    pub holds: HoldLeases,
     /// Whether the writers must send nothing new: see [`Mirror::flush`].
     is_flushing: watch::Sender<bool>,
     shared: Both<SharedCluster>,
@@ -185,6 +187,7 @@ impl Mirror {
             target: spec.target,
             fetch_limits: spec.fetch_limits,
             awaited: awaited::Awaited::default(),
+            holds: HoldLeases::default(),
             is_flushing: watch::Sender::new(false),
             shared: spec.shared,
             workers: spec.workers,

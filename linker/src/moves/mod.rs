@@ -31,4 +31,5 @@ pub use recovery_sheet::recovery_sheets;
 pub(crate) use run::pause::Load;
 pub use source_side::alone::{Lost, Resumed, SourceAlone};
 pub(crate) use source_side::failover::EVICTION_NOTICED_WITHIN;
+pub(crate) use source_side::lease::relies_on_hold;
 pub use steps::failpoint;

@@ -11,11 +11,13 @@ use tokio::time::timeout;
 use towpath_env::Env;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_linker_base::state::FamilyRecord;
+use towpath_linker_base::state::{FamilyRecord, Linked, Recorded};
 use towpath_linker_groups::route::TargetGroup;
 use towpath_plans::model::{GroupPlan, format_count, format_rounded};
 use towpath_plans::transition::{GroupMove, GroupState};
 use towpath_wire::private::LinkGroupMember;
+
+use crate::moves::relies_on_hold;
 
 /// One attempt to hold a group may take this long, plus twice its `pause_max` for slow members.
 const HOLD_MAX: Duration = Duration::from_secs(30);
@@ -157,6 +159,22 @@ impl TargetGroups {
     fn on_source(&self, group: &GroupPlan) -> GroupMove {
         GroupMove::new(&self.family, &group.name, self.env.now_ms())
     }
+}
+
+/// The moved groups that may read the topics of `owner`. Their holds may have expired while the family did not run.
+pub(super) fn readers_held_on_source(recorded: &Recorded, owner: &Linked) -> Vec<String> {
+    let mut groups = Vec::new();
+    for reader in recorded.possible_readers(&owner.plan).filter(|reader| !reader.is_over()) {
+        let Linked { plan, source_cluster_id, target_cluster_id, .. } = &reader.linked;
+        let has_same_clusters =
+            *source_cluster_id == owner.source_cluster_id && *target_cluster_id == owner.target_cluster_id;
+        let reads =
+            plan.family == owner.plan.family || plan.uses.iter().any(|topic| owner.plan.mirrors(topic));
+        if has_same_clusters && reads {
+            groups.extend(reader.groups.values().filter(|it| relies_on_hold(it)).map(|it| it.group.clone()));
+        }
+    }
+    groups
 }
 
 /// The members that may get partitions.

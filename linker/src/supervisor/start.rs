@@ -26,7 +26,7 @@ use towpath_plans::{Plan, Side};
 use towpath_wire::client::Urgency;
 
 use super::failover::SourceWait;
-use super::hold::TargetGroups;
+use super::hold::{TargetGroups, readers_held_on_source};
 use super::{Supervisor, adopt, watch};
 use crate::connectors::Connectors;
 use crate::failover::returned;
@@ -381,6 +381,9 @@ impl Supervisor {
             direction: moved.as_ref().map_or(Side::Source, |moved| moved.side()).into(),
         });
         mirror.follow_failover(record.failover.as_ref());
+        for group in self.journal.with(|recorded| readers_held_on_source(recorded, linked)) {
+            mirror.holds.set(&group, Some(Duration::ZERO));
+        }
         if matches!(record.link.state, LinkState::Paused { .. }) {
             mirror.pause().await;
         }

@@ -46,6 +46,8 @@ pub enum Case {
     SteadyTraffic,
     /// The service is suspended in the middle of a move, for longer than its holds last.
     HoldsExpire,
+    /// The service is absent for as long after a cutover, and the old instances consume on the source.
+    HoldExpiresAfterMove,
     /// A group moves from an offset among records whose order differs between the clusters, and the service crashes
     /// after the switch.
     CrashAmongDirectWrites,
@@ -75,6 +77,7 @@ impl Case {
             CrashBeforeEvidence,
             SteadyTraffic,
             HoldsExpire,
+            HoldExpiresAfterMove,
             CrashAmongDirectWrites,
             DelayedEviction,
             CrashLoop,
@@ -134,6 +137,7 @@ impl Case {
                 group_cutover().repeat_until_done().await;
             }
             Case::HoldsExpire => expired_holds::run(operator).await,
+            Case::HoldExpiresAfterMove => expired_holds::run_after_move(operator).await,
             Case::CrashLoop => crash_loops::run(operator).await,
             Case::StarvedService => starve_service().await,
             Case::SlowMembers => slow_members::run(operator).await,

@@ -1,23 +1,35 @@
-//! Suspends the service in one state of a move onto Kafka, for longer than its holds last. The evidence and the
-//! status must report the expiry on each side where members have resumed.
+//! The service is absent for longer than its holds last.
+//!
+//! If it is suspended in one state of a move onto Kafka, the evidence and the status must report the expiry on each
+//! side where members have resumed. If the group has moved, it must not consume on the target what its old instances
+//! have consumed on the source meanwhile.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use kafka_protocol::messages::OffsetCommitRequest;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use towpath_api::FamilyStatus;
 use towpath_plans::Side;
 use towpath_plans::alarms::AlarmKind;
 use towpath_plans::evidence::Body;
 use towpath_plans::transition::MoveKind;
+use towpath_wire::client::admin::OffsetSpec;
 
-use crate::cases::Case;
+use crate::cases::{Case, group_cutover};
+use crate::client::{Client, check, text};
 use crate::commands::{Command, is_at_rest};
+use crate::daemons::active_host;
 use crate::estate::{ESTATE, Group, Protocol, SHORT_HOLD_MS};
 use crate::history::cover;
 use crate::ledger::LEDGER;
 use crate::operator::{Operator, until};
+use crate::producer::produce_for;
 use crate::runner::Runner;
+use crate::topics::Admin;
 use crate::world::{self, Host, now, sleep};
 use crate::{checker, faults, producer, seed};
 
@@ -111,6 +123,80 @@ pub async fn run(operator: &mut Operator) {
     }
 }
 
+/// What happens while the service of a moved group is absent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Absence {
+    Killed,
+    Suspended,
+    /// The returning service is killed too, when it has stopped both sides.
+    KilledTwice,
+    /// The old instances are stopped, and somebody resets the source's offsets to the end.
+    OffsetsReset,
+}
+
+pub async fn run_after_move(operator: &mut Operator) {
+    let group = &ESTATE.groups[0];
+    let absence =
+        seed::choose(&[Absence::Killed, Absence::Suspended, Absence::KilledTwice, Absence::OffsetsReset]);
+    operator.deployments.deploy_producer(Side::Source).await;
+    group_cutover().repeat_until_done().await;
+    operator.await_recovery().await;
+    if absence == Absence::OffsetsReset {
+        operator.deployments.stop_group(group, Side::Source).await;
+    }
+    produce_for(5).await;
+
+    let absence_ms = suspension_ms();
+    faults::mark_lasting(absence_ms);
+    SUSPENDED_AT.store(now(), Relaxed);
+    if absence == Absence::Suspended {
+        world::pause(active_host(), absence_ms);
+    } else {
+        world::restart(active_host(), absence_ms);
+    }
+    if absence == Absence::KilledTwice {
+        faults::plant("expiry:after:stop", |service| world::restart(service, 1_000));
+    }
+    let first_unmirrored = LEDGER.lock().records.len();
+    produce_for(absence_ms / 1_000 - 2).await;
+    if absence == Absence::OffsetsReset {
+        // The ledger fails the run if the group skips a record.
+        reset_to_end(group).await;
+    } else {
+        assert!(sides_that_resumed(group).contains(&Side::Source), "the hold has not expired");
+    }
+    produce_for(15).await;
+    operator.await_recovery().await;
+
+    let mut delivered = BTreeSet::new();
+    for tenure in LEDGER.lock().tenures.iter().filter(|it| it.group == group.name) {
+        for id in tenure.delivered.iter().filter(|id| **id >= first_unmirrored) {
+            assert!(delivered.insert(*id), "record {id} was mirrored after the expiry, and delivered twice");
+        }
+    }
+    assert!(!faults::is_planted(), "the service has not stopped the group on the target");
+    let redelivered_max = await_evidence(group, Side::Source).await;
+    if matches!(absence, Absence::Killed | Absence::Suspended) {
+        assert!(
+            redelivered_max < delivered.len() as u64 / 2,
+            "the bound {redelivered_max} has skipped records"
+        );
+    }
+}
+
+async fn reset_to_end(group: &Group) {
+    let ends = Admin::connect(Side::Source).await.offsets(group.topic, OffsetSpec::Latest).await;
+    let partitions = ends.into_iter().map(|(partition, end)| {
+        OffsetCommitRequestPartition::default().with_partition_index(partition).with_committed_offset(end)
+    });
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(text(group.topic))
+        .with_partitions(partitions.collect());
+    let request = OffsetCommitRequest::default().with_group_id(text(group.name)).with_topics(vec![topic]);
+    let response = Client::new(Side::Source, "administrator").send(9, &request).await.unwrap();
+    response.topics[0].partitions.iter().try_for_each(|it| check(it.error_code)).unwrap();
+}
+
 /// Repeats the command until it reaches `point`. That attempt may fail.
 async fn run_until_struck(command: Command, point: &'static str, strike: fn(Host)) {
     faults::plant(point, strike);
@@ -187,6 +273,27 @@ fn reported_sides(interrupted: Interrupted, protocol: Protocol, state: &str) -> 
     let run = Runner::new(&choices, "").run(0);
     assert_eq!(run.violation, None, "TOWPATH_ONLY={choices}\n{}", run.history);
     BOTH_SIDES.into_iter().filter(|side| run.history.contains(&reported_on(*side))).collect()
+}
+
+fn assert_passes_after_move(absence: Absence, estate: &str) {
+    let choices =
+        format!("{:?},{absence:?},{estate},ShortHolds,Held,Commands,Nothing", Case::HoldExpiresAfterMove);
+    Runner::new(&choices, "").assert_pass(0..1);
+}
+
+#[test]
+fn a_moved_group_does_not_repeat_what_it_consumed_while_the_service_was_suspended() {
+    assert_passes_after_move(Absence::Suspended, "Kafka,Kip848,Transactional");
+}
+
+#[test]
+fn a_crash_after_the_stop_of_both_sides_repeats_no_record() {
+    assert_passes_after_move(Absence::KilledTwice, "Bundled,Cooperative,Idempotent");
+}
+
+#[test]
+fn offsets_that_were_reset_during_an_expiry_skip_no_record() {
+    assert_passes_after_move(Absence::OffsetsReset, "Kafka,Eager,Idempotent");
 }
 
 #[test]

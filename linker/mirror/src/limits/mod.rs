@@ -4,4 +4,5 @@ pub(crate) mod awaited;
 pub(crate) mod backlog;
 pub mod budget;
 pub(crate) mod cores;
+pub mod holds;
 pub mod pace;

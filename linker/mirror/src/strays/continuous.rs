@@ -260,7 +260,10 @@ impl DirectWriteLog<'_> {
         let permit = permits.acquire().await;
         let began = mirror.env.elapsed();
         let result = match kind {
-            RoundKind::Copy => self.copy().await.map(drop),
+            RoundKind::Copy => {
+                self.mirror.holds.await_confirmed(self.mirror.env.elapsed()).await;
+                self.copy().await.map(drop)
+            }
             RoundKind::CheckOrder => self.check_order().await,
         };
         drop(permit);

@@ -14,9 +14,10 @@ use crate::link::Link;
 use crate::moves::group::LinkedGroup;
 use crate::moves::group::journal::GroupJournal;
 use crate::moves::source_side::SourceSide;
+use crate::moves::source_side::lease::relies_on_hold;
 
 /// The fence member's heartbeat interval: Kafka's default `heartbeat.interval.ms`.
-const HEARTBEAT: Duration = Duration::from_secs(3);
+pub const HEARTBEAT: Duration = Duration::from_secs(3);
 /// The interval after a partial cutover. Members still consume on the source, and each of their rebalances
 /// waits for the holder.
 const HEARTBEAT_SHARED: Duration = Duration::from_millis(500);
@@ -51,6 +52,9 @@ impl<'a> Heartbeats<'a> {
             self.link.env.sleep_until_tick(if is_shared { HEARTBEAT_SHARED } else { HEARTBEAT }).await;
             let record = self.journal.record();
             let superseded = self.link.journal.check_ownership().is_err();
+            if !relies_on_hold(&record) {
+                self.source.end_lease();
+            }
             if superseded || record.fence_duty() == FenceDuty::None {
                 continue;
             }

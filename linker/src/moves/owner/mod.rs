@@ -123,6 +123,8 @@ impl Owner {
                 group_stop.cancel();
             };
             tokio::join!(stopped, self.serve(), Box::pin(group.journal_incidents()));
+            // The mirrors of other families keep running.
+            group.source.end_lease();
             Box::pin(group.journal_last_incidents()).await;
         });
         // This guard is dropped before `running`, so the caller of a cancelled command sees the group as

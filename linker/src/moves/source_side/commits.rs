@@ -1,7 +1,7 @@
 //! Keeps a rollback possible while the group is on the target: commits its offsets on the source, and detects
 //! clients that are active there despite the fence. Each commit is journaled before it is sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use towpath_linker_base::error::{LinkerError, Side};
@@ -196,6 +196,16 @@ impl SourceSide {
             recorded.families.get(family).and_then(|family| family.source_positions.get(group)).cloned()
         });
         found.unwrap_or_default()
+    }
+
+    /// The partitions of a moved group in which the source is known to have had a committed offset. The last
+    /// journaled commit may not have reached the source, but the one before it has.
+    pub(super) fn partitions_with_offset(&self, record: &GroupMove) -> BTreeSet<TopicPartition> {
+        let [_, mut known] = self.journaled();
+        let finals = record.cutover_finals();
+        known.extend(finals.iter().filter(|at| at.origin == Origin::Committed).map(FinalPosition::at_source));
+        known.retain(|at| at.offset >= 0);
+        known.into_iter().map(|at| TopicPartition::new(at.topic, at.partition)).collect()
     }
 
     /// After a restart, marks the last journaled commit for a retry, because it may not have reached the

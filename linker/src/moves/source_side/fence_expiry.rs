@@ -16,7 +16,8 @@ use towpath_plans::transition::{
 use towpath_wire::client::TopicPartition;
 use towpath_wire::client::admin::GroupMember;
 
-use super::SourceSide;
+use super::lease::relies_on_hold;
+use super::{Fenced, SourceSide};
 use crate::moves::run::{Run, StepError};
 
 /// A period in which the group may not have been fenced on the source.
@@ -29,7 +30,24 @@ pub struct FenceExpiry {
     /// Whether another client committed meanwhile.
     moved: bool,
     /// The maximum number of records that may have been delivered twice.
-    repeated_max: u64,
+    pub repeated_max: u64,
+    /// What the group need not consume again on the target.
+    pub consumed: Vec<ConsumedRange>,
+}
+
+/// The offsets of one partition that a moved group's members have consumed on the source during an expiry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumedRange {
+    /// The offset that Towpath had committed last, at which the members resumed.
+    pub start: i64,
+    /// Their last commit.
+    pub end: Position,
+}
+
+impl ConsumedRange {
+    pub fn partition(&self) -> TopicPartition {
+        TopicPartition::new(self.end.topic.as_str(), self.end.partition)
+    }
 }
 
 impl SourceSide {
@@ -78,11 +96,12 @@ impl SourceSide {
             run.add_alarms([consumed_during_expiry(&evicted)]);
             self.memory.lock().evicted.clone_from(&evicted);
         }
-        let hold = match fenced {
-            Ok(fenced) => fenced.hold,
+        let Fenced { hold, held: mut members } = match fenced {
+            Ok(fenced) => fenced,
             Err(StepError::Interrupted(interrupt)) => return Ok((interrupt.event(), None)),
             Err(StepError::Failed(error)) => return Err(error),
         };
+        members.extend(self.memory.lock().evicted.clone());
         // A pending transaction's first commit in a partition matters only before the switch.
         let may_commit_in = if is_before_switch(record) { self.topics.may_commit_in() } else { Vec::new() };
         let now = self.settled_positions(record, &may_commit_in).await?;
@@ -91,6 +110,7 @@ impl SourceSide {
         let reported = self.memory.lock().moved;
         self.report_foreign_commits(&foreign_commits, &evicted);
         if is_before_switch(record) {
+            self.extend_lease(&hold, self.link.env.elapsed());
             let moving: Vec<Position> = now.iter().filter(|at| record.moves(at.partition)).cloned().collect();
             self.check_mirror_reached(&moving).await?;
         }
@@ -106,8 +126,38 @@ impl SourceSide {
             to_ms: hold.since_ms,
             moved: reported || moved.is_some(),
             repeated_max: self.repeated_max(record, &now, &foreign_commits).await,
+            consumed: self.consumed_ranges(record, &members, &foreign_commits),
         };
         Ok((Event::FenceLapsed { hold, moved }, Some(expiry)))
+    }
+
+    /// The commits that prove consumption. `members` were in the group when the expiry ended.
+    fn consumed_ranges(
+        &self,
+        record: &GroupMove,
+        members: &[GroupMember],
+        foreign_commits: &[(Position, i64)],
+    ) -> Vec<ConsumedRange> {
+        let stays_on_target = match record.state {
+            GroupState::OnTarget => true,
+            GroupState::Verifying => record.verb == Some(MoveKind::Cutover),
+            GroupState::Undoing => record.verb == Some(MoveKind::Rollback),
+            _ => false,
+        };
+        // The state on the target would lack the skipped records.
+        let is_stateless = self.group.is_ordinary() && members.iter().all(|member| member.streams.is_none());
+        // The offsets of an empty group may have been reset with a tool.
+        if members.is_empty() || !is_stateless || !stays_on_target || !relies_on_hold(record) {
+            return Vec::new();
+        }
+        // Without a committed offset, the members began wherever `auto.offset.reset` put them.
+        let had_offset = self.partitions_with_offset(record);
+        let ranges =
+            foreign_commits.iter().map(|(at, start)| ConsumedRange { start: *start, end: at.clone() });
+        ranges
+            .filter(|range| (0..range.end.offset).contains(&range.start))
+            .filter(|range| had_offset.contains(&range.partition()))
+            .collect()
     }
 
     /// Finds the expiry of a fence that a move is about to release: that of an undone first cutover, or of a
@@ -144,7 +194,7 @@ impl SourceSide {
         let moved = now.iter().any(|at| record.moves(at.partition) && !at.is_among(&known_offsets));
         // A retry of the release must not report this expiry again.
         self.memory.lock().confirm_fence(to_ms);
-        Ok(Some(FenceExpiry { from_ms, to_ms, moved, repeated_max: 0 }))
+        Ok(Some(FenceExpiry { from_ms, to_ms, moved, repeated_max: 0, consumed: Vec::new() }))
     }
 
     /// Computes the field `moved` of [`Event::FenceLapsed`] from the source's current offsets.

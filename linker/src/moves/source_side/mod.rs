@@ -9,6 +9,7 @@ mod commits;
 mod copies;
 pub(super) mod failover;
 mod fence_expiry;
+pub(super) mod lease;
 mod rollback_window;
 mod seating;
 mod written_back;
@@ -54,7 +55,7 @@ use super::run::{Run, StepError};
 use crate::link::Link;
 use crate::link::access::permissions::lacking;
 
-pub(super) use self::fence_expiry::FenceExpiry;
+pub(super) use self::fence_expiry::{ConsumedRange, FenceExpiry};
 pub(super) use self::rollback_window::RollbackWindow;
 
 /// The prefix of the progress messages that wait for operators to stop their consumers.
@@ -350,9 +351,22 @@ impl SourceSide {
     /// # Errors
     /// The coordinator is unavailable.
     pub async fn heartbeat(&self, hold: &FenceHold) -> Result<Membership, LinkerError> {
+        let sent_at = self.link.env.elapsed();
         let membership = self.at_source.heartbeat(hold).await?;
         self.confirmed(&membership);
+        if membership == Membership::Present {
+            self.extend_lease(hold, sent_at);
+        }
         Ok(membership)
+    }
+
+    /// Keeps a hold alive that is not in the journal yet. Unlike [`Self::heartbeat`], this does not let the
+    /// mirror continue.
+    pub async fn renew_session(&self, hold: &FenceHold) {
+        if let Err(error) = self.at_source.heartbeat(hold).await {
+            let error = error.one_line();
+            tracing::info!(group = self.group.name, error, "the heartbeat on the source failed; retrying");
+        }
     }
 
     /// Like [`Self::heartbeat`], but does not wait for held members to rejoin, which would prolong a move's

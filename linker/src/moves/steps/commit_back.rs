@@ -68,7 +68,7 @@ impl LinkedGroup {
     async fn fence_again(&self, run: &mut Run, record: &GroupMove) -> Result<(), LinkerError> {
         // The group still consumes on the target, so a separate run keeps this time out of the move's pause.
         let mut repair = run.for_repair();
-        let adopted = self.source.adopt(&mut repair, record).await;
+        let adopted = self.adopt_hold(&mut repair, record).await;
         // Report evictions even if fencing failed, because the next poll no longer lists those members.
         run.add_alarms(repair.take_alarms());
         let (event, expiry) = adopted?;

@@ -256,7 +256,7 @@ impl Executor<'_> {
     /// Takes over the fence on the source. An expiry is reported by an effect of its own, once it is in the
     /// journal.
     async fn adopt(&mut self, record: &GroupMove) -> Result<Event, LinkerError> {
-        let (mut event, expiry) = self.group.source.adopt(self.run, record).await?;
+        let (mut event, expiry) = self.group.adopt_hold(self.run, record).await?;
         if self.group.group.is_rolling()
             && record.state == GroupState::Recorded
             && record.verb == Some(MoveKind::Cutover)

@@ -182,7 +182,7 @@ impl LinkedGroup {
 
     /// Lets the members on the target process their polled records, commit, and revoke their partitions.
     /// Returns [`StoppedAtTarget::resumes_at`].
-    async fn withdraw_target(
+    pub(super) async fn withdraw_target(
         &self,
         run: &mut Run,
         record: &GroupMove,

@@ -8,6 +8,7 @@ pub mod executor;
 pub mod failpoint;
 mod fence;
 mod finals;
+mod higher_offsets;
 mod hold;
 mod joint;
 pub mod preflight;

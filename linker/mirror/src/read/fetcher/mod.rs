@@ -659,6 +659,9 @@ impl Fetcher<'_> {
     /// Queues the response's batches for the target, in order; waits while too much is in flight. Returns the
     /// bytes read.
     async fn deliver(&mut self, requested: &[Requested], responses: Vec<PartitionResponse>) -> u64 {
+        if responses.iter().any(|response| response.size_bytes() > 0) {
+            self.mirror.holds.await_confirmed(self.mirror.env.elapsed()).await;
+        }
         let mut bytes = 0;
         let now = self.mirror.env.elapsed();
         // The write-back has no limit, so its partitions stay unknown to `backlog`.
