@@ -173,6 +173,10 @@ impl Broker {
         front.spawn_until("the controller of backups", shared.stopping.clone(), Box::pin(backups));
         let purges = crate::trash::purge_when_due(Arc::clone(&shared));
         front.spawn_until("the purge of deleted topics", shared.stopping.clone(), Box::pin(purges));
+        if !shared.config.sources.is_empty() {
+            let holders = crate::group::keep_holders(Arc::clone(&shared));
+            front.spawn_until("the heartbeats of holders", shared.stopping.clone(), Box::pin(holders));
+        }
         let conditions = store_watch::watch_put_if_absent(Arc::clone(&shared));
         front.spawn_until("the check of put-if-absent", shared.stopping.clone(), Box::pin(conditions));
         let log = store_watch::watch_metadata_log(Arc::clone(&shared));

@@ -64,6 +64,7 @@ impl Groups {
                         | GroupOp::Thaw
                         | GroupOp::Confirm { .. }
                         | GroupOp::ServeOffsets { .. }
+                        | GroupOp::KeepHolder { .. }
                         | GroupOp::Park => &[],
                     };
                     inner.apply_route_change(group, change, offsets, now, effects)?;
@@ -297,6 +298,7 @@ fn state_of(group: &mut Group, now: Now) -> LinkGroupState {
         forwarding,
         outdated_member: None,
         serves_offsets: group.serves_offsets,
+        kept_holder: group.route.as_ref().and_then(|route| route.holder.clone()),
         has_unheld_consumer: group.rejected_commits.indicates_consumer(now.mono_ms),
     };
     let Some(consumer) = &group.consumer else { return state };

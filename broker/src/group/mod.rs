@@ -43,7 +43,7 @@ pub use admin::DescribedMember;
 pub use backing::OFFSETS_TOPIC;
 pub use commits::{Commit, CommittedOffset, FetchedTopic};
 pub use coordinator::Groups;
-pub use forwarded::{ForwardedClients, Forwarder, Notice};
+pub use forwarded::{ForwardedClients, Forwarder, Notice, keep_holders};
 
 /// The route of a group as DescribeConfigs shows it for a resource of type GROUP.
 #[derive(Clone, Debug, PartialEq, Eq)]

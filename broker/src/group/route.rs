@@ -59,6 +59,14 @@ pub(super) fn decide(
         (GroupOp::Forward { settings }, Some(current)) => {
             Ok(RouteChange::To(RouteRecord { forwarding: settings.clone(), ..current.clone() }))
         }
+        (GroupOp::KeepHolder { holder }, Some(current))
+            if current.route != Route::Target || *holder == current.holder =>
+        {
+            Ok(RouteChange::None)
+        }
+        (GroupOp::KeepHolder { holder }, Some(current)) => {
+            Ok(RouteChange::To(RouteRecord { holder: holder.clone(), ..current.clone() }))
+        }
         (GroupOp::Withdraw, Some(current)) if current.route == Route::Target => Ok(RouteChange::None),
         (GroupOp::Withdraw, Some(_)) => {
             Err(conflict("the group does not consume on the target", OUTDATED_STATE_FIX))
@@ -72,6 +80,7 @@ pub(super) fn decide(
                 since_ms: now_ms,
                 share: None,
                 forwarding: None,
+                holder: None,
             };
             Ok(RouteChange::To(record))
         }
@@ -124,6 +133,8 @@ fn switch(
             since_ms: now_ms,
             share,
             forwarding: current.forwarding.clone(),
+            // If the service dies in a rollback, only the expiry of the hold lets the group consume again.
+            holder: None,
         })),
         (Route::Target, Route::Source) => {
             Err(conflict(at, "switch to draining first, so that the committed offsets are final"))
@@ -155,7 +166,15 @@ mod tests {
     use super::*;
 
     fn at(route: Route, attempt: u64) -> RouteRecord {
-        RouteRecord { link: "l".to_owned(), route, attempt, since_ms: 1, share: None, forwarding: None }
+        RouteRecord {
+            link: "l".to_owned(),
+            route,
+            attempt,
+            since_ms: 1,
+            share: None,
+            forwarding: None,
+            holder: None,
+        }
     }
 
     fn go(attempt: u64, from: Route, to: Route) -> GroupOp {

@@ -65,7 +65,7 @@ pub const BROKER_VERSIONS: &[(i16, i16, i16)] = &[
     (74, 0, 1), // ListConfigResources, which kafka-configs asks before it describes a group
     (75, 0, 0), // DescribeTopicPartitions
     (private::MIRROR_APPEND, 0, 0),
-    (private::LINK_GROUP, 0, private::SUBNET_ACLS_SINCE),
+    (private::LINK_GROUP, 0, private::KEEPS_HOLDER_SINCE),
     (private::LINK_TOPICS, 0, private::FAILS_OVER_SINCE),
     (private::INSPECT_STORE, 0, 0),
     (private::DESCRIBE_BROKERS, 0, 0),

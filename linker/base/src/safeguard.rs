@@ -18,6 +18,8 @@ pub enum Safeguard {
     FenceConfirmed,
     /// After an expired hold, a moved group does not consume again what it has consumed on the source.
     HigherOffsets,
+    /// The bundled broker sends the holder's heartbeats too.
+    BrokerHeartbeats,
     /// The switch of a cutover commits the final offsets on the target.
     FinalsOnTarget,
     /// A rollback commits the final offsets on the source.

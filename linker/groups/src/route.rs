@@ -15,7 +15,7 @@ use towpath_wire::client::{Client, TopicPartition};
 use towpath_wire::consumer::streams::Task;
 use towpath_wire::private::{
     self, GroupForwarding, GroupOffset, GroupOp, LinkGroupMember, LinkGroupRequest, LinkGroupState,
-    PartitionEnd,
+    PartitionEnd, SourceHolder,
 };
 
 pub use crate::held_route::ExpiredHold;
@@ -228,6 +228,17 @@ impl TargetGroup {
     pub async fn serve_offsets(&self, serves: bool) -> Result<(), LinkerError> {
         if self.held.is_none() && self.client.supports(private::LINK_GROUP, private::SERVES_OFFSETS_SINCE) {
             self.execute(GroupOp::ServeOffsets { serves }).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the bundled broker send the heartbeats of this holder too, or of none. A Kafka cluster cannot.
+    ///
+    /// # Errors
+    /// The target does not respond.
+    pub async fn keep_holder(&self, holder: Option<SourceHolder>) -> Result<(), LinkerError> {
+        if self.held.is_none() && self.client.supports(private::LINK_GROUP, private::KEEPS_HOLDER_SINCE) {
+            self.execute(GroupOp::KeepHolder { holder }).await?;
         }
         Ok(())
     }

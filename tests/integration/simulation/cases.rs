@@ -48,6 +48,8 @@ pub enum Case {
     HoldsExpire,
     /// The service is absent for as long after a cutover, and the old instances consume on the source.
     HoldExpiresAfterMove,
+    /// The bundled broker keeps the hold of a moved group meanwhile, but not that of an interrupted rollback.
+    BrokerKeepsHold,
     /// A group moves from an offset among records whose order differs between the clusters, and the service crashes
     /// after the switch.
     CrashAmongDirectWrites,
@@ -78,6 +80,7 @@ impl Case {
             SteadyTraffic,
             HoldsExpire,
             HoldExpiresAfterMove,
+            BrokerKeepsHold,
             CrashAmongDirectWrites,
             DelayedEviction,
             CrashLoop,
@@ -138,6 +141,7 @@ impl Case {
             }
             Case::HoldsExpire => expired_holds::run(operator).await,
             Case::HoldExpiresAfterMove => expired_holds::run_after_move(operator).await,
+            Case::BrokerKeepsHold => expired_holds::run_with_broker_heartbeats(operator).await,
             Case::CrashLoop => crash_loops::run(operator).await,
             Case::StarvedService => starve_service().await,
             Case::SlowMembers => slow_members::run(operator).await,

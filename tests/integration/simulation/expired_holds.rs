@@ -26,6 +26,7 @@ use crate::daemons::active_host;
 use crate::estate::{ESTATE, Group, Protocol, SHORT_HOLD_MS};
 use crate::history::cover;
 use crate::ledger::LEDGER;
+use crate::network::{self, Disturbance};
 use crate::operator::{Operator, until};
 use crate::producer::produce_for;
 use crate::runner::Runner;
@@ -149,6 +150,8 @@ pub async fn run_after_move(operator: &mut Operator) {
     let absence_ms = suspension_ms();
     faults::mark_lasting(absence_ms);
     SUSPENDED_AT.store(now(), Relaxed);
+    // The bundled broker would keep the holder's session alive.
+    network::disturb(Host::Target, Host::Source, Disturbance::Reset, absence_ms);
     if absence == Absence::Suspended {
         world::pause(active_host(), absence_ms);
     } else {
@@ -182,6 +185,38 @@ pub async fn run_after_move(operator: &mut Operator) {
             "the bound {redelivered_max} has skipped records"
         );
     }
+}
+
+pub async fn run_with_broker_heartbeats(operator: &mut Operator) {
+    let group = &ESTATE.groups[0];
+    operator.deployments.deploy_producer(Side::Source).await;
+    group_cutover().repeat_until_done().await;
+    operator.await_recovery().await;
+    // The holder's generation is then no longer the one in the journal.
+    operator.deployments.stop_member(group, Side::Source, 0).await;
+    operator.deployments.start_member(group, Side::Source, 0).await;
+    produce_for(12).await;
+
+    kill(active_host());
+    sleep(5_000).await;
+    world::restart(Host::Target, 1_000);
+    sleep(suspension_ms()).await;
+    assert!(!sides_that_resumed(group).contains(&Side::Source), "the old instances have resumed");
+    operator.await_recovery().await;
+    let has_expired = checker::evidence().await.iter().any(|body| matches!(body, Body::FenceLapsed { .. }));
+    assert!(!has_expired, "the hold has expired");
+
+    // The target has stopped the group, so the broker must let the hold expire.
+    let rollback = Command::Move { verb: MoveKind::Rollback, group: group.name, partitions: None };
+    run_until_struck(rollback, "rollback:after:journal:draining", kill).await;
+    sleep(suspension_ms()).await;
+    assert!(sides_that_resumed(group).contains(&Side::Source), "the group stays stopped on both sides");
+}
+
+fn kill(service: Host) {
+    SUSPENDED_AT.store(now(), Relaxed);
+    faults::mark_lasting(suspension_ms());
+    world::restart(service, suspension_ms());
 }
 
 async fn reset_to_end(group: &Group) {

@@ -24,6 +24,7 @@ const CAUGHT_BY_CASE: &[(Safeguard, Case, &str, &str)] = &[
     (FenceConfirmed, FenceExpiresBeforeSwitch, "Bundled,ShortHolds,Idempotent", "committed twice"),
     (SlowMembersSpared, SlowMembers, "Bundled,Single,Idempotent", "removed a slow member"),
     (HigherOffsets, HoldExpiresAfterMove, "Kafka,ShortHolds,Transactional,Killed", "mirrored after the expiry"),
+    (BrokerHeartbeats, BrokerKeepsHold, "Bundled,ShortHolds,Idempotent", "old instances have resumed"),
     (MapSavedFirst, CrashWithUnsavedMap, "Kafka,Single,Transactional", "of events"),
     (SourceOpened, RestartWithoutTarget, "Bundled,Single,Idempotent", "stays held"),
     (OwnDelayExcused, StarvedService, "Bundled,Single,Idempotent", "unreachable"),

@@ -12,6 +12,7 @@ mod commit_metadata;
 mod consumer;
 mod describe;
 mod eligibility;
+mod holders;
 mod join;
 mod notices;
 mod offsets;
@@ -26,6 +27,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use towpath_wire::private::{ForwardingProblemKind, GroupForwarding, Route};
 
+pub use self::holders::keep_holders;
 pub use self::notices::{ForwardedClients, Notice};
 use self::problems::Obstacle;
 pub(super) use self::roster::Roster;

@@ -15,7 +15,7 @@ mod codec;
 mod consumer;
 
 use bytes::Bytes;
-use towpath_wire::private::{GroupForwarding, Route};
+use towpath_wire::private::{GroupForwarding, Route, SourceHolder};
 use uuid::Uuid;
 
 pub use codec::RecordError;
@@ -112,6 +112,8 @@ pub struct RouteRecord {
     pub share: Option<i32>,
     /// Set if members are forwarded instead of held while the route is `source`.
     pub forwarding: Option<GroupForwarding>,
+    /// Of the route `target`: the member on the source whose session this broker keeps alive.
+    pub holder: Option<SourceHolder>,
 }
 
 /// A decoded record.
@@ -293,6 +295,17 @@ fn encode_route(route: &RouteRecord) -> Bytes {
         out.string(&forwarding.source_cluster_id);
         out.i32(forwarding.shifted_topics.len() as i32);
         forwarding.shifted_topics.iter().for_each(|topic| out.string(topic));
+    } else if route.holder.is_some() {
+        // An empty cluster ID means no forwarding. An older broker forwards nothing on the route `target` either.
+        out.string("");
+        out.i32(0);
+    }
+    if let Some(holder) = &route.holder {
+        out.string(&holder.source_cluster_id);
+        out.string(&holder.member_id);
+        out.nullable_string(holder.instance_id.as_deref());
+        out.i32(holder.generation);
+        out.i64(holder.session_timeout_ms as i64);
     }
     out.finish()
 }
@@ -312,9 +325,21 @@ fn decode_route(value: &Bytes) -> Result<RouteRecord, RecordError> {
     if !reader.is_at_end() {
         let source_cluster_id = reader.string()?;
         let shifted_topics = (0..reader.array()?).map(|_| reader.string()).collect::<Result<_, _>>()?;
-        forwarding = Some(GroupForwarding { source_cluster_id, shifted_topics });
+        if !source_cluster_id.is_empty() {
+            forwarding = Some(GroupForwarding { source_cluster_id, shifted_topics });
+        }
     }
-    Ok(RouteRecord { link, route, attempt, since_ms, share, forwarding })
+    let mut holder = None;
+    if !reader.is_at_end() {
+        holder = Some(SourceHolder {
+            source_cluster_id: reader.string()?,
+            member_id: reader.string()?,
+            instance_id: reader.nullable_string()?,
+            generation: reader.i32()?,
+            session_timeout_ms: reader.i64()? as u64,
+        });
+    }
+    Ok(RouteRecord { link, route, attempt, since_ms, share, forwarding, holder })
 }
 
 #[cfg(test)]

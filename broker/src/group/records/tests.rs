@@ -117,11 +117,24 @@ fn groups_and_routes_survive_a_round_trip_and_their_removal() {
             since_ms: 5,
             share,
             forwarding: None,
+            holder: None,
         };
         let settings =
             GroupForwarding { source_cluster_id: "c".to_owned(), shifted_topics: ["t".to_owned()].into() };
         for value in [RouteRecord { forwarding: Some(settings), ..value.clone() }, value] {
-            assert_eq!(read(&Record::route("g", Some(&value))), Entry::Route("g".to_owned(), Some(value)));
+            let holder = SourceHolder {
+                source_cluster_id: "c".to_owned(),
+                member_id: "m".to_owned(),
+                instance_id: None,
+                generation: 3,
+                session_timeout_ms: 9,
+            };
+            for value in [RouteRecord { holder: Some(holder), ..value.clone() }, value] {
+                assert_eq!(
+                    read(&Record::route("g", Some(&value))),
+                    Entry::Route("g".to_owned(), Some(value))
+                );
+            }
         }
     }
     assert_eq!(read(&Record::route("g", None)), Entry::Route("g".to_owned(), None));

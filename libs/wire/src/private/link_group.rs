@@ -91,10 +91,28 @@ pub enum GroupOp {
         /// `false`: their OffsetFetch requests are held, because they may be consumers that use `assign()`.
         serves: bool,
     },
+    /// Sets the holder whose heartbeats the broker also sends to the source, so that its session outlasts an outage
+    /// of the linking service. No-op unless the route is `target`. The broker stores the holder until the route changes.
+    KeepHolder {
+        /// `None`: the broker sends no heartbeats.
+        holder: Option<SourceHolder>,
+    },
     /// Removes the route: the group becomes an ordinary one and keeps its offsets.
     Forget,
     /// Changes nothing and returns the state.
     Describe,
+}
+
+/// The link's member of a moved group on the source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceHolder {
+    /// Selects the entry of the broker's `sources:`.
+    pub source_cluster_id: String,
+    pub member_id: String,
+    /// `None` if the source has no static membership.
+    pub instance_id: Option<String>,
+    pub generation: i32,
+    pub session_timeout_ms: u64,
 }
 
 /// On which side a group consumes.
@@ -225,6 +243,9 @@ pub struct LinkGroupState {
     /// See [`GroupOp::ServeOffsets`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub serves_offsets: bool,
+    /// See [`GroupOp::KeepHolder`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_holder: Option<SourceHolder>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

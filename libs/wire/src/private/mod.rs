@@ -26,7 +26,7 @@ pub use inspect_store::{
 };
 pub use link_group::{
     GroupOffset, GroupOp, LinkGroupError, LinkGroupMember, LinkGroupRequest, LinkGroupResponse,
-    LinkGroupState, Route,
+    LinkGroupState, Route, SourceHolder,
 };
 pub use link_topics::{
     FORWARDED_ID_INFIX, Forwarded, ForwardingAccess, ForwardingCheck, LinkTopicState, LinkTopicsRequest,
@@ -75,6 +75,8 @@ pub const SERVES_OFFSETS_SINCE: i16 = 6;
 /// Version of LinkGroup from which on brokers enforce the ACLs for subnets. Their `metadata.version` does not say so,
 /// because tools infer other features from that level.
 pub const SUBNET_ACLS_SINCE: i16 = 7;
+/// Version of LinkGroup from which on brokers know [`GroupOp::KeepHolder`].
+pub const KEEPS_HOLDER_SINCE: i16 = 8;
 /// Version of LinkTopics from which on brokers know [`TopicsOp::FailOver`].
 pub const FAILS_OVER_SINCE: i16 = 1;
 

@@ -186,6 +186,7 @@ impl HeldRoute {
                 GroupOp::Forward { .. }
                 | GroupOp::Freeze { .. }
                 | GroupOp::Thaw
+                | GroupOp::KeepHolder { .. }
                 | GroupOp::Confirm { .. } => {}
                 GroupOp::Sync { offsets } => self.commit(&mut *self.hold.lock().await, offsets).await?,
                 GroupOp::Route { to, offsets, share, .. } => self.switch(to, offsets, share).await?,

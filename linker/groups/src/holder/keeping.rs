@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::JoinGroupResponse;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::{ApiKey, JoinGroupResponse};
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::transition::FenceHold;
 use towpath_wire::client::admin::{CommitAs, GroupMember, offset_commit};
+use towpath_wire::private::SourceHolder;
 
 use super::opaque::{held_assignor, is_opaque, offered_opaque_assignors};
 use super::{
@@ -100,6 +101,26 @@ impl Holder {
     /// [`Parking::Expired`] if that is how the latest parking ended.
     pub fn parking(&self) -> Parking {
         if self.local_state.lock().has_parking_expired { Parking::Expired } else { Parking::Ready }
+    }
+
+    /// What another process needs to send this holder's heartbeats. `None` before Kafka 2.4, where Kafka's tools
+    /// cannot remove a member, so that a recovery without Towpath has to wait for the end of the session.
+    ///
+    /// # Errors
+    /// The coordinator is unavailable.
+    pub async fn session_of(&self, hold: &FenceHold) -> Result<Option<SourceHolder>, LinkerError> {
+        let FenceHold { member_id, generation, session_timeout_ms, .. } = self.current_hold(hold);
+        let Some(session_timeout_ms) = session_timeout_ms else { return Ok(None) };
+        if !self.client.supports(ApiKey::LeaveGroup as i16, BATCHED_LEAVE_SINCE) {
+            return Ok(None);
+        }
+        Ok(Some(SourceHolder {
+            source_cluster_id: self.client.cluster_id(),
+            member_id,
+            instance_id: self.sent_instance_id().await?.map(|id| id.to_string()),
+            generation,
+            session_timeout_ms,
+        }))
     }
 
     /// Sends one heartbeat, and returns the response's error code, if any.
@@ -398,6 +419,9 @@ impl Holder {
 /// How long members wait in their JoinGroup for the holder. Two of its heartbeat intervals may be added, and
 /// Sarama times out after 30 s.
 const JOIN_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// The version of LeaveGroup with which an admin client removes members.
+const BATCHED_LEAVE_SINCE: i16 = 3;
 
 /// The maximum number of consecutive rebalances in one renewal.
 const RENEWALS_MAX: usize = 5;

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use towpath_linker_base::error::{Kind, LinkerError, Side};
+use towpath_linker_base::safeguard::Safeguard;
 use towpath_linker_groups::fence::Membership;
 use towpath_linker_groups::positions::{Committed, to_committed, to_positions};
 use towpath_linker_groups::route::{from_wire, positions_of};
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::offset_copies::CopyRefresh;
-use towpath_plans::transition::{GroupMove, GroupState, Route};
+use towpath_plans::transition::{GroupMove, GroupState, HoldKind, Route};
 use towpath_wire::client::TopicPartition;
 use towpath_wire::private::{GroupOffset, LinkGroupState};
 
@@ -136,7 +137,13 @@ impl<'a> Rounds<'a> {
         self.reconcile_route(record, &state).await?;
         group.sync_standby_tasks(record).await?;
         if record.state == GroupState::OnTarget {
-            Box::pin(self.keep_copies_on_source(&state, poll)).await?;
+            let copied = Box::pin(self.keep_copies_on_source(&state, poll)).await;
+            // This comes second, because the copy can begin another generation.
+            if let Err(error) = Box::pin(self.send_holder_to_broker(&state)).await {
+                let error = error.one_line();
+                tracing::info!(group = group.name(), error, "cannot send the holder to the target; retrying");
+            }
+            copied?;
             if record.share.is_none() {
                 self.output_delay = OutputDelay::default();
             }
@@ -190,6 +197,23 @@ impl<'a> Rounds<'a> {
                 let cause = format!("the target has not applied the plan's `redeploy`: {message}");
                 group.findings.raise(Alarm::new(AlarmKind::Forwarding, cause, fix));
             }
+        }
+        Ok(())
+    }
+
+    /// Lets the bundled broker keep the holder's session alive while no service runs. A fence must expire instead,
+    /// because Kafka's tools cannot remove it, and seats need more than heartbeats.
+    async fn send_holder_to_broker(&self, state: &LinkGroupState) -> Result<(), LinkerError> {
+        let group = self.group;
+        if !group.link.mirror.features.routes_groups || Safeguard::BrokerHeartbeats.is_off() {
+            return Ok(());
+        }
+        let holder = match group.record().fence {
+            Some(hold) if hold.kind() == HoldKind::Holder => group.source.holder().session_of(&hold).await?,
+            Some(_) | None => None,
+        };
+        if holder != state.kept_holder {
+            group.target.keep_holder(holder).await?;
         }
         Ok(())
     }

@@ -186,7 +186,7 @@ impl SourceSide {
         Ok(to_positions(&await_stable_in(client, group, &stopped).await?))
     }
 
-    /// The holder, for an adoption. Every other stop goes through [`SourceSide::fence`].
+    /// The holder. Every stop except an adoption goes through [`SourceSide::fence`].
     pub fn holder(&self) -> &Holder {
         &self.at_source.holder
     }
