@@ -1,5 +1,6 @@
-//! The limits and the cost of `offsets: identical`, which `discover`, `link` and the mirror share.
+//! The limits and the cost of identical offsets, which `discover`, `link` and the mirror share.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use towpath_acl::Operation;
@@ -7,8 +8,8 @@ use towpath_acl::Operation;
 use crate::Side;
 use crate::gates::{Resource, Right, Stage};
 
-/// The longest gap that the link pads, and the most offsets without a record in a compacted partition that
-/// keeps its offsets.
+/// The most offsets without a record that the link pads in the history of a compacted partition, around direct
+/// writes, or to make offsets identical again.
 pub const PADDING_MAX: i64 = 100_000;
 /// A cautious rate of filling for a whole family, on a target with three replicas.
 const FILLED_PER_S: u64 = 300_000;
@@ -18,6 +19,8 @@ const FILLING_MS_PER_PARTITION: u64 = 250;
 const FILLING_MS_MIN: u64 = 3_000;
 /// A cautious rate of padding for one partition.
 const PADDED_PER_S: u64 = 50;
+/// A person decides whether identical offsets are worth a longer filling and padding.
+pub const UNASKED_MS_MAX: u64 = 3_600_000;
 
 /// Whom different offsets hurt.
 pub const AFFECTED: &str =
@@ -29,12 +32,41 @@ pub const INEXACT_PADDING: &str =
 
 /// The estimated time to fill this many offsets, which are spread over this many partitions.
 pub fn filling_ms(offsets: u64, partitions: u64) -> u64 {
-    FILLING_MS_MIN + partitions * FILLING_MS_PER_PARTITION + offsets / (FILLED_PER_S / 1_000)
+    FILLING_MS_MIN + topic_filling_ms(offsets, partitions)
+}
+
+/// What one topic adds to [`filling_ms`].
+pub fn topic_filling_ms(offsets: u64, partitions: u64) -> u64 {
+    partitions * FILLING_MS_PER_PARTITION + offsets / (FILLED_PER_S / 1_000)
 }
 
 /// The estimated time to pad this many offsets of one partition.
 pub fn padding_ms(offsets: u64) -> u64 {
     offsets.saturating_mul(1_000 / PADDED_PER_S)
+}
+
+/// The slowest topics, without which the others together need no decision. Each topic has its estimated time.
+pub fn slow_topics(mut estimates: Vec<(String, u64)>) -> Vec<String> {
+    estimates.sort_by_key(|(_, ms)| Reverse(*ms));
+    let mut remaining_ms: u64 = estimates.iter().map(|(_, ms)| ms).sum();
+    let mut slow = Vec::new();
+    for (topic, ms) in estimates {
+        if remaining_ms <= UNASKED_MS_MAX {
+            break;
+        }
+        remaining_ms -= ms;
+        slow.push(topic);
+    }
+    slow
+}
+
+/// The fix that gives up the identical offsets of `topics`. The line replaces the plan's present one, so it
+/// repeats the topics in `listed`.
+pub fn translation_fix(listed: &[String], topics: &[String]) -> String {
+    format!(
+        "if no application stores these offsets outside Kafka, set `translate_offsets_of: [{}]` in the plan",
+        [listed, topics].concat().join(", ")
+    )
 }
 
 /// Whether an empty transaction takes two offsets on this cluster, so that it cannot pad the offset of a
@@ -60,6 +92,13 @@ pub fn between_searches(source: Option<i64>, target: Option<i64>, common: Range<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_as_many_topics_need_a_decision_as_make_the_family_slow() {
+        let minutes = |topic: &str, minutes: u64| (topic.to_owned(), minutes * 60_000);
+        assert!(slow_topics(vec![minutes("a", 30), minutes("b", 30)]).is_empty());
+        assert_eq!(slow_topics(vec![minutes("a", 30), minutes("b", 500), minutes("c", 40)]), ["b", "c"]);
+    }
 
     #[test]
     fn searches_differ_only_within_the_offsets_that_both_clusters_have() {

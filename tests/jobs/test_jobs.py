@@ -1,6 +1,6 @@
 """A Spark job and a Flink job move between two Apache Kafka clusters, as docs/guides/streams.md describes.
 
-Both jobs read two topics with the same history. Only one topic's plan has `offsets: identical`; the other topic is the
+Both jobs read two topics with the same history. Only one topic's plan keeps the offsets; the other topic is the
 control, in which the same check must find skipped and repeated records.
 """
 
@@ -45,8 +45,8 @@ class Jobs(Migration):
     def test_jobs_move_and_return_with_every_record_once(self) -> None:
         self.create_topics_with_deleted_records()
         self.write("legacy")
-        self.link(IDENTICAL, topics=[IDENTICAL], groups=[{"name": f"flink-{IDENTICAL}"}], offsets="identical")
-        self.link(CONTROL, topics=[CONTROL], groups=[{"name": f"flink-{CONTROL}"}])
+        self.link(IDENTICAL, topics=[IDENTICAL], groups=[{"name": f"flink-{IDENTICAL}"}])
+        self.link(CONTROL, topics=[CONTROL], groups=[{"name": f"flink-{CONTROL}"}], offsets="translated")
         self.start_jobs("legacy")
         self.write("legacy")
         self.await_jobs()

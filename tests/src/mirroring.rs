@@ -139,7 +139,8 @@ impl Link {
         let mirror = Mirror::new(MirrorSpec {
             streams_applications: Vec::new(),
             link: options.name,
-            offsets: Default::default(),
+            offsets: towpath_plans::model::Offsets::Translated,
+            translated_topics: Vec::new(),
             env: Env::real(),
             source: source.clone(),
             source_cluster_id: source.cluster_id(),

@@ -48,7 +48,7 @@ pub enum OffsetsState {
     /// it has hidden ones.
     Behind,
     /// Every mirrored record has the same offset on both clusters. The internal topics of Kafka Streams do
-    /// not count.
+    /// not count, nor does a compacted history that `summary` names.
     Identical,
     /// See `different_topics`.
     Different,

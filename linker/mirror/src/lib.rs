@@ -117,6 +117,8 @@ pub struct MirrorSpec {
     /// The IDs of the plan's Kafka Streams applications.
     pub streams_applications: Vec<String>,
     pub offsets: Offsets,
+    /// The plan's `translate_offsets_of`.
+    pub translated_topics: Vec<String>,
 }
 
 /// The running data path of one link.
@@ -144,6 +146,8 @@ pub struct Mirror {
     pub identical_offsets: bool,
     direction: RwLock<Direction>,
     streams_applications: Vec<String>,
+    translated_topics: Vec<String>,
+    filled: watch::Sender<()>,
     tails: tail::Tails,
     padding: padding::Padding,
     pub direct_writes: strays::DirectWrites,
@@ -199,6 +203,8 @@ impl Mirror {
             identical_offsets: spec.offsets == Offsets::Identical && !spec.features.keeps_offsets,
             direction: RwLock::new(spec.direction),
             streams_applications: spec.streams_applications,
+            translated_topics: spec.translated_topics,
+            filled: watch::Sender::new(()),
             tails: tail::Tails::default(),
             padding: padding::Padding::default(),
             direct_writes: strays::DirectWrites::default(),

@@ -47,11 +47,13 @@ pub fn to_mirror(
     mapping: &mut OffsetMapping,
 ) -> Result<Vec<OutgoingBatch>, (i64, BatchError)> {
     let (mut outgoing_batches, mut next) = (Vec::new(), offsets.start);
+    let may_need_padding = mapping.keeps_offsets() && !mapping.absorbs_gaps(origin, &offsets);
+    let gaps = if may_need_padding { Gaps::Kept } else { Gaps::Closed };
     for batch in batches.take_while(|batch| batch.base_offset() < offsets.end) {
         if mapping.is_own(origin, batch.producer_id()) {
             continue;
         }
-        let outgoing = OutgoingBatch::of(&batch, limit, Gaps::of(mapping), |records| {
+        let outgoing = OutgoingBatch::of(&batch, limit, gaps, |records| {
             let is_wanted = records.start >= next
                 && records.end <= offsets.end
                 && !mapping.is_any_skipped_or_mirrored(origin, &records);
@@ -127,12 +129,6 @@ pub enum Gaps {
     Closed,
     /// A batch ends at each gap, so that padding can follow it.
     Kept,
-}
-
-impl Gaps {
-    pub fn of(mapping: &OffsetMapping) -> Gaps {
-        if mapping.keeps_offsets() { Gaps::Kept } else { Gaps::Closed }
-    }
 }
 
 impl OutgoingBatch {

@@ -9,7 +9,7 @@ use towpath_linker_base::operation::{CommandResult, Operation};
 use towpath_linker_base::state::FamilyRecord;
 use towpath_plans::gates::shell_word;
 use towpath_plans::migration::{Stage, Until, stages};
-use towpath_plans::model::{format_count, format_duration};
+use towpath_plans::model::{PlanFile, format_count, format_duration};
 use towpath_plans::{OperationKind, Plan};
 
 use crate::family::next_step::{alarm_wait, describe};
@@ -29,7 +29,13 @@ pub(super) async fn dry_run(
         plan.family == family && record.as_ref().is_none_or(|it| it.linked.plan_hash != plan.hash())
     };
     let mut beside = body.plans.clone();
-    let own = beside.iter().position(|text| Plan::from_yaml(&text.file, &text.yaml).is_ok_and(is_new));
+    let own = beside.iter().position(|text| {
+        let Ok(mut file) = PlanFile::read(&text.file, &text.yaml) else { return false };
+        if let Some(record) = &record {
+            file.continue_offsets_of(&record.linked.plan);
+        }
+        is_new(file.plan)
+    });
     let (mut steps, mut warnings) = (Vec::new(), Vec::new());
     let (plan, features) = match own.map(|index| beside.remove(index)) {
         Some(text) => {

@@ -15,7 +15,7 @@ use towpath_linker_base::text::named;
 use towpath_linker_groups::members::is_kafka_go;
 use towpath_linker_groups::survey::{Denied, GroupSurvey};
 use towpath_plans::Plan;
-use towpath_plans::model::{Offsets, format_count};
+use towpath_plans::model::format_count;
 use towpath_plans::topics::is_per_cluster;
 use towpath_wire::client::admin::{describe_groups, describe_producers};
 use towpath_wire::client::{ClientConfig, TopicPartition, cluster_id_at, split_address};
@@ -241,7 +241,7 @@ impl Switch<'_> {
         let (subject, target) = (self.subject, &self.target.name);
         let (mut translated, mut held) = (BTreeSet::new(), BTreeSet::new());
         for plan in &self.plans {
-            if !features.keeps_offsets && plan.offsets != Offsets::Identical {
+            if !features.keeps_offsets && plan.translates_offsets() {
                 translated.insert(plan.family.as_str());
             }
             held.extend(plan.groups.iter().filter(|it| !it.is_rolling()).map(|it| it.name.as_str()));
@@ -251,7 +251,7 @@ impl Switch<'_> {
             checks.push(subject.fail(
                 "offsets",
                 format!("{} would have other offsets on {target}, and {KEEPS_POSITION}", named(&Vec::from_iter(translated))),
-                "set `offsets: identical` before the first link; or remove `client_bootstrap`, and redeploy the applications",
+                "set `offsets: identical` for all topics before the first link; or remove `client_bootstrap`, and redeploy the applications",
             ));
         }
         if !held.is_empty() {

@@ -13,7 +13,6 @@ use towpath_linker_groups::seats::is_seat_member;
 use towpath_linker_groups::survey::GroupSurvey;
 use towpath_plans::alarms::{Alarm, AlarmKind, Fix, FixAction};
 use towpath_plans::discovery::printable;
-use towpath_plans::model::Offsets;
 use towpath_plans::topics::is_per_cluster;
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, Side};
@@ -112,7 +111,7 @@ impl Running {
             });
             obstacles.push(Alarm::new(AlarmKind::EarlyNameSwitch, cause, fix).named("producers"));
         }
-        if !link.mirror.features.keeps_offsets && link.plan.offsets != Offsets::Identical {
+        if !link.mirror.features.keeps_offsets && link.plan.translates_offsets() {
             let cause = format!("{target} has other offsets, and {KEEPS_POSITION}");
             let fix = format!(
                 "keep the name on {source}, and redeploy the applications with the address of {target}"

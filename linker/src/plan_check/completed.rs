@@ -28,16 +28,17 @@ impl PlanChecker {
     /// The plan changes more than the measurements of a completed migration, the target has deleted that
     /// migration's topics, or the target does not respond.
     pub async fn check_amendment(&self, file: &str, yaml: &str) -> Result<Option<Plan>, LinkerError> {
-        let file = PlanFile::read(file, yaml).map_err(LinkerError::Plan)?;
-        let plan = &file.plan;
+        let mut file = PlanFile::read(file, yaml).map_err(LinkerError::Plan)?;
         let completed = self.journal.with(|recorded| {
-            let record = recorded.families.get(&plan.family)?;
+            let record = recorded.families.get(&file.plan.family)?;
             if record.link.state != LinkState::Completed {
                 return None;
             }
             Some((record.linked.clone(), record.completion()?))
         });
         let Some((completed, completion)) = completed else { return Ok(None) };
+        file.continue_offsets_of(&completed.plan);
+        let plan = &file.plan;
         if !self.config.clusters.contains_key(&plan.target) {
             return Ok(None);
         }

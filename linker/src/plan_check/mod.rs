@@ -37,7 +37,7 @@ use towpath_linker_mirror::workers::Workers;
 use towpath_plans::gates::{Condition, Resource, Stage, rights};
 use towpath_plans::model::{Offsets, PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
 use towpath_plans::start::{Omitted, Start};
-use towpath_plans::transition::{GroupState, LinkState};
+use towpath_plans::transition::{GroupState, LinkState, ProducersState};
 use towpath_plans::{Plan, PlanError, Side};
 use towpath_wire::client::ClusterMetadata;
 use towpath_wire::client::admin::{describe_groups, describe_topic_configs, list_groups, offset_fetch_all};
@@ -153,7 +153,13 @@ impl PlanChecker {
         beside: &[PlanText],
         announced: &[PlanText],
     ) -> Result<Checked, LinkerError> {
-        let file = PlanFile::read(file, yaml).map_err(LinkerError::Plan)?;
+        let mut file = PlanFile::read(file, yaml).map_err(LinkerError::Plan)?;
+        let have_producers_moved = self.journal.with(|recorded| {
+            let active = recorded.families.get(&file.plan.family).filter(|record| !record.is_over());
+            let Some(active) = active else { return false };
+            file.continue_offsets_of(&active.linked.plan);
+            active.producers.as_ref().is_some_and(|moved| moved.state != ProducersState::AtSource)
+        });
         // Problems of one of them are reported when it is checked itself.
         let [beside, announced]: [Vec<PlanFile>; 2] = [beside, announced].map(|plans| {
             plans.iter().filter_map(|plan| PlanFile::read(&plan.file, &plan.yaml).ok()).collect()
@@ -196,15 +202,16 @@ impl PlanChecker {
                 "{} lacks transactions or DeleteRecords, which filling and padding need",
                 plan.target
             );
-            return Err(one(file.problem_at("offsets", message, "remove this key")));
+            let fix = "if no application stores offsets outside Kafka, set `offsets: translated`";
+            return Err(one(file.problem_at("offsets", message, fix)));
         }
         let has_name = self.config.clusters.get(&plan.source).is_some_and(|it| it.client_bootstrap.is_some());
-        if has_name && plan.offsets != Offsets::Identical && !features.keeps_offsets {
+        if has_name && plan.translates_offsets() && !features.keeps_offsets {
             let message = format!(
                 "{} has a `client_bootstrap`, but {} would have other offsets, and {KEEPS_POSITION}",
                 plan.source, plan.target
             );
-            let fix = "set `offsets: identical`; or remove `client_bootstrap`, and redeploy the applications";
+            let fix = "set `offsets: identical` for all topics; or remove `client_bootstrap`, and redeploy the applications";
             return Err(one(file.problem_at("target", message, fix)));
         }
         let selected = topics.iter().cloned().collect();
@@ -297,10 +304,11 @@ impl PlanChecker {
         };
         let omitted =
             start.omitted(&mut warnings).boxed().await.map_err(|error| with_grants(error, &missing))?;
-        if !features.keeps_offsets && !missing.iter().any(CheckedPermission::stops_link) {
+        if !features.keeps_offsets && plan.offsets == Offsets::Identical {
             let maps = Maps::read(self.store.clone(), &stored_name, &self.env).await?;
             let forecast = Forecast {
-                plan,
+                file: &file,
+                have_producers_moved,
                 topics: &topics,
                 source: &source.client,
                 on_source,
@@ -308,7 +316,12 @@ impl PlanChecker {
                 maps: &maps,
                 omitted: &omitted,
             };
-            warnings.extend(forecast.warnings().boxed().await);
+            match forecast.check().boxed().await {
+                Ok(found) => warnings.extend(found),
+                // The missing permission is reported with the others, and the filling checks each topic again.
+                Err(LinkerError::Cluster { .. }) if missing.iter().any(CheckedPermission::stops_link) => {}
+                Err(error) => return Err(error),
+            }
         }
         if !missing.iter().any(CheckedPermission::stops_link) {
             warnings.extend(capacity::warnings(plan, listed).boxed().await);

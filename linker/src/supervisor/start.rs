@@ -360,6 +360,7 @@ impl Supervisor {
                 .collect(),
             link: plan.family.clone(),
             offsets: plan.offsets,
+            translated_topics: plan.translate_offsets_of.clone(),
             env: self.env.clone(),
             source: source.client.clone(),
             source_cluster_id: source.id.clone(),

@@ -77,6 +77,8 @@ pub struct Situation {
     pub target_bootstrap: String,
     /// Only the source enforces the ACLs for subnets. The target's listing must then omit such ACLs.
     pub target_ignores_subnets: bool,
+    /// The topics that are being filled on the target. A consumer that may read them would receive fillers.
+    pub filling_topics: BTreeSet<String>,
 }
 
 impl Situation {
@@ -142,6 +144,8 @@ pub struct AclChanges {
     pub writes: AclWrites,
     /// What somebody has removed from the target, and the link restores.
     pub restored: Vec<String>,
+    /// Whether a grant waits for the end of a filling.
+    pub awaits_filling: bool,
     pub alarms: Vec<Alarm>,
 }
 
@@ -149,8 +153,10 @@ impl AclComparison<'_> {
     /// Updates `agreed`, which must be stored before the writes. `confirm` drops the removals that must wait.
     pub fn decide(&self, agreed: &mut AgreedAcls, confirm: impl FnOnce(&mut Vec<Acl>)) -> AclChanges {
         let family = FamilyAcls::of(self);
-        let Wanted { added_acls, removed_acls, mut restored, mut unfollowed, mut alarms } =
+        let Wanted { mut added_acls, removed_acls, mut restored, mut unfollowed, mut alarms } =
             self.wanted(&family, agreed, confirm);
+        let awaits_filling = added_acls.iter().any(|acl| self.exposes_fillers(acl));
+        added_acls.retain(|acl| !self.exposes_fillers(acl));
         let rule = AccessRule {
             source: self.at_source,
             target: self.at_target,
@@ -178,7 +184,13 @@ impl AclComparison<'_> {
         unfollowed.retain(|acl, _| !added.contains(acl));
         alarms.extend(combined(unfollowed.into_values().collect(), "ACLs"));
         restored.retain(|acl| added.contains(acl));
-        AclChanges { writes, restored: restored.iter().map(Acl::to_string).collect(), alarms }
+        AclChanges { writes, restored: restored.iter().map(Acl::to_string).collect(), awaits_filling, alarms }
+    }
+
+    fn exposes_fillers(&self, acl: &Acl) -> bool {
+        acl.allows
+            && acl.operation.allows(Operation::Read)
+            && self.situation.filling_topics.iter().any(|topic| acl.covers(ResourceType::Topic, topic))
     }
 
     pub(super) fn wanted(
@@ -516,6 +528,7 @@ mod tests {
             source_bootstrap: "source:9092".into(),
             target_bootstrap: "target:9092".into(),
             target_ignores_subnets: false,
+            filling_topics: BTreeSet::new(),
         };
         let mut agreed = AgreedAcls::default();
         let mut last = None;

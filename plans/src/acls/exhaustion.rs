@@ -158,6 +158,7 @@ impl Model {
             source_bootstrap: String::new(),
             target_bootstrap: String::new(),
             target_ignores_subnets: false,
+            filling_topics: BTreeSet::new(),
         };
         let listing = |set| Vec::from_iter(self.members(set).map(|(acl, _)| acl.clone()));
         let comparison = AclComparison {

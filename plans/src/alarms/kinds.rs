@@ -303,7 +303,7 @@ alarm_kinds! {
     KeysReordered "keys_reordered" Notice, Nothing, After(10 * MINUTE_MS);
     "The clusters have the records of some keys in different orders."
     OffsetsDiffer "offsets_differ" Notice, Nothing, Resolved;
-    "A range of offsets, or the result of a search by timestamp, differs between the clusters, although the plan has `offsets: identical`."
+    "A range of offsets, or the result of a search by timestamp, differs between the clusters, although the topic should keep its offsets."
 }
 
 impl AlarmKind {

@@ -1,15 +1,11 @@
-//! Whether a family's plan gets `offsets: identical`, and which topics have other offsets on a Kafka target.
-
-use std::collections::BTreeSet;
+//! What identical offsets cost on a Kafka target, and for which topics `link` will need a decision. The scan
+//! reads no records, so only `link` finds the gaps that compaction and transactions have left.
 
 use super::family::{FamilyFinding, FindingKind, FindingSeverity, ProposedFamily};
-use super::inventory::{GroupForwarding, Inventory, TargetFacts, TopicFacts, TopicRole};
+use super::inventory::{GroupForwarding, Inventory, TargetFacts, TopicRole};
 use super::naming::listed;
 use crate::model::{format_count, format_rounded};
-use crate::offsets::{AFFECTED, filling_ms};
-
-/// A longer filling is the operator's decision.
-const CHEAP_MS_MAX: u64 = 30 * 60_000;
+use crate::offsets::{AFFECTED, filling_ms, slow_topics, topic_filling_ms, translation_fix};
 
 pub(super) fn findings(
     inventory: &Inventory,
@@ -19,104 +15,68 @@ pub(super) fn findings(
     if target.group_forwarding != Some(GroupForwarding::KafkaTarget) || family.topics.is_empty() {
         return Vec::new();
     }
-    let topics: Vec<&TopicFacts> = family.topics.iter().filter_map(|topic| inventory.topic(topic)).collect();
-    let with_metadata = groups_with_metadata(inventory, family);
-    let mut metadata_note = String::new();
-    if !with_metadata.is_empty() {
-        metadata_note = format!(
-            "; with different offsets, a move drops the commit metadata of {}, and records that it lists as finished \
-             are redelivered",
-            listed(&with_metadata)
-        );
-    }
-    let different = |subjects: Vec<String>, remedy: String| FamilyFinding {
-        kind: FindingKind::DifferentOffsets,
-        severity: FindingSeverity::Warning,
-        message: format!(
-            "offsets can differ on the target, so {AFFECTED}: {}{metadata_note}",
-            listed(&subjects)
-        ),
-        subjects,
-        remedy,
-    };
-    let cost = match cheap_filling(inventory, target, &topics, !with_metadata.is_empty()) {
-        Ok(cost) => cost,
-        Err(reason) => {
-            let remedy = format!(
-                "translate their offsets with `towpath offsets translate`; `offsets: identical` is not proposed, because {reason}"
+    let decision = |subjects: Vec<String>, cause: String, remedy: String| {
+        let mut message = format!("{cause}; with different offsets, {AFFECTED}");
+        let with_metadata = groups_with_metadata(inventory, &subjects);
+        if !with_metadata.is_empty() {
+            message += &format!(
+                ", and a move drops the commit metadata of {}, so records that it lists as finished are redelivered",
+                listed(&with_metadata)
             );
-            return vec![different(family.topics.clone(), remedy)];
+        }
+        FamilyFinding {
+            kind: FindingKind::DifferentOffsets,
+            severity: FindingSeverity::Warning,
+            subjects,
+            message,
+            remedy,
         }
     };
+    if !target.can_pad {
+        let cause = "the target cannot pad offsets exactly".to_owned();
+        let remedy =
+            "if `link` names topics that cannot keep their offsets, set the key that it prints".to_owned();
+        return vec![decision(family.topics.clone(), cause, remedy)];
+    }
+    let mut offsets = 0;
+    let mut partitions = 0;
+    let mut estimates = Vec::new();
+    for topic in family.topics.iter().filter_map(|topic| inventory.topic(topic)) {
+        let deleted = topic.deleted_offsets.unwrap_or(0);
+        if topic.role != TopicRole::Streams && deleted > 0 {
+            offsets += deleted;
+            partitions += topic.partitions;
+            estimates.push((topic.name.clone(), topic_filling_ms(deleted, topic.partitions)));
+        }
+    }
+    if offsets == 0 {
+        return Vec::new();
+    }
+    let cost = format!(
+        "filling {} takes about {}",
+        format_count(offsets, "offset"),
+        format_rounded(filling_ms(offsets, partitions))
+    );
+    let slow = slow_topics(estimates);
+    if !slow.is_empty() {
+        let cause = format!("{cost}, mostly in {}, so `link` needs a decision", listed(&slow));
+        let remedy = format!("set `offsets: identical` to wait; or {}", translation_fix(&[], &slow));
+        return vec![decision(slow, cause, remedy)];
+    }
     vec![FamilyFinding {
         kind: FindingKind::IdenticalOffsets,
         severity: FindingSeverity::Note,
         subjects: family.topics.clone(),
-        message: format!("the plan keeps the source's offsets on the target; {cost}{metadata_note}"),
-        remedy: "remove `offsets: identical` if no application stores offsets outside Kafka or in commit metadata; otherwise consider the \
-                 permission for exact padding that `towpath plan permissions` prints"
-            .into(),
+        message: format!("records keep their offsets on the target; {cost}"),
+        remedy: "consider the permission for exact padding that `towpath plan permissions` prints".into(),
     }]
 }
 
-/// The groups that consume the family's topics, and whose commit metadata may refer to offsets. A shared group
+/// The groups that consume these topics, and whose commit metadata may refer to offsets. A shared group
 /// counts too, although it has a plan of its own.
-fn groups_with_metadata(inventory: &Inventory, family: &ProposedFamily) -> Vec<String> {
+fn groups_with_metadata(inventory: &Inventory, topics: &[String]) -> Vec<String> {
     let groups = inventory.groups.iter().filter(|group| {
-        group.has_unknown_metadata && group.consumed().iter().any(|topic| family.topics.contains(topic))
+        group.has_unknown_metadata && group.consumed().iter().any(|topic| topics.contains(topic))
     });
     groups.map(|group| group.name.clone()).collect()
-}
-
-/// The cost of the filling, or why identical offsets are slow or harmful.
-fn cheap_filling(
-    inventory: &Inventory,
-    target: &TargetFacts,
-    topics: &[&TopicFacts],
-    has_commit_metadata: bool,
-) -> Result<String, String> {
-    if !target.can_pad {
-        return Err("the target cannot pad offsets exactly".into());
-    }
-    let kept = || topics.iter().filter(|topic| topic.role != TopicRole::Streams);
-    let offsets: Option<u64> = kept().map(|topic| topic.deleted_offsets).sum();
-    let offsets = offsets.ok_or("some log start offsets are not visible")?;
-    let partitions: u64 =
-        kept().filter(|topic| topic.deleted_offsets != Some(0)).map(|topic| topic.partitions).sum();
-    let time_ms = filling_ms(offsets, partitions);
-    let cost = format!("filling {} takes about {}", format_count(offsets, "offset"), format_rounded(time_ms));
-    if time_ms > CHEAP_MS_MAX {
-        return Err(cost);
-    }
-    if let Some(topic) = kept().find(|topic| is_compacted(topic)) {
-        return Err(format!(
-            "the compacted topic {} may have too many gaps, and some old clients return their padding as records (with the key, \
-             `towpath link --dry-run` counts the gaps)",
-            topic.name
-        ));
-    }
-    let cost = if offsets == 0 { "no topic needs filling".to_owned() } else { cost };
-    let transactional: BTreeSet<&String> =
-        inventory.transactions.iter().flatten().flat_map(|one| &one.topics).collect();
-    let drawback = if let Some(topic) = kept().find(|topic| transactional.contains(&topic.name)) {
-        format!(
-            "padding the transactions of {} would make searches by timestamp return earlier offsets",
-            topic.name
-        )
-    } else if inventory.transactions.is_none()
-        && let Some(topic) = kept().find(|topic| topic.producers.is_none())
-    {
-        format!(
-            "{} may have transactions, whose padding would make searches by timestamp return earlier offsets",
-            topic.name
-        )
-    } else {
-        return Ok(cost);
-    };
-    // The metadata has been observed, whereas nothing shows that an application searches by timestamp.
-    if has_commit_metadata { Ok(format!("{cost}, but {drawback}")) } else { Err(drawback) }
-}
-
-fn is_compacted(topic: &TopicFacts) -> bool {
-    topic.configs.as_ref().is_some_and(|configs| configs.is_compacted)
 }

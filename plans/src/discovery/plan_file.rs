@@ -113,11 +113,6 @@ pub fn plan_file(inventory: &Inventory, target: &TargetFacts, family: &ProposedF
         }
     }
     let has = |kind: FindingKind| family.findings.iter().any(|finding| finding.kind == kind);
-    if has(FindingKind::IdenticalOffsets) {
-        file.line("offsets: identical # offsets that are stored outside Kafka stay valid");
-    } else if has(FindingKind::DifferentOffsets) {
-        file.line("# offsets: identical # see the warning above");
-    }
     if has(FindingKind::Schemas) {
         file.line(
             "# schemas: copy # imports the family's subjects, if the target has a schema registry of its own",

@@ -602,37 +602,29 @@ fn a_plan_has_a_rolling_redeploy_or_says_why_not() {
 }
 
 #[test]
-fn identical_offsets_are_proposed_for_a_kafka_target_where_they_are_cheap() {
+fn a_plan_for_a_kafka_target_keeps_the_offsets_and_names_the_topics_that_need_a_decision() {
     let kafka = TargetFacts { group_forwarding: Some(GroupForwarding::KafkaTarget), ..target() };
-    let plan = |inventory: &Inventory, target: &TargetFacts| {
+    let expect = |inventory: &Inventory, target: &TargetFacts, part: &str| {
         let proposal = propose(inventory, target, &GroupingOptions::default());
         let file = plan_file(inventory, target, &proposal.families[0]);
-        let offsets = crate::Plan::from_yaml("plan.yaml", &file).unwrap().offsets;
-        (offsets == crate::model::Offsets::Identical, file.replace("\n#  ", ""))
-    };
-    let expect = |inventory: &Inventory, is_proposed: bool, part: &str| {
-        let (is_identical, file) = plan(inventory, &kafka);
-        assert!(is_identical == is_proposed && file.contains(part), "{file}");
+        let read = PlanFile::read("plan.yaml", &file).unwrap();
+        // The key would be a person's decision to wait for a filling of any length.
+        assert!(!read.plan.translates_offsets() && !read.sets_offsets(), "{file}");
+        assert!(file.replace("\n#  ", "").contains(part), "{file}");
     };
     let mut inventory = estate("views", &[("ranker", "views")]);
-    expect(&inventory, false, "log start offsets are not visible");
-    inventory.topics[0].deleted_offsets = Some(100_000_000_000);
-    expect(&inventory, false, "takes about 3 d 20 h");
     inventory.topics[0].deleted_offsets = Some(12_000_000);
     inventory.topics[0].partitions = 4;
-    expect(&inventory, true, "takes about 44.0 s");
-    assert!(!plan(&inventory, &target()).1.contains("offsets: identical"));
-    assert!(!plan(&inventory, &TargetFacts { can_pad: false, ..kafka.clone() }).0);
-    inventory.topics[0].producers = None;
-    expect(&inventory, false, "views may have transactions");
+    expect(&inventory, &kafka, "takes about 44.0 s");
     inventory.transactions = Some(vec![TransactionFacts { topics: words("views"), ..Default::default() }]);
-    expect(&inventory, false, "transactions of views would make searches by timestamp return earlier");
-    inventory.groups[0].has_unknown_metadata = true;
-    expect(&inventory, true, "a move drops the commit metadata of ranker");
     inventory.topics[0].configs = Some(TopicConfigFacts { is_compacted: true, ..Default::default() });
-    expect(&inventory, false, "the compacted topic views");
-    expect(&inventory, false, "a move drops the commit metadata of ranker");
-    expect(&inventory, false, "(Spark, Flink, some sinks) would skip or repeat records: views");
+    expect(&inventory, &kafka, "records keep their offsets");
+    expect(&inventory, &TargetFacts { can_pad: false, ..kafka.clone() }, "cannot pad offsets exactly");
+    inventory.topics[0].deleted_offsets = Some(100_000_000_000);
+    expect(&inventory, &kafka, "takes about 3 d 20 h");
+    expect(&inventory, &kafka, "`translate_offsets_of: [views]`");
+    inventory.groups[0].has_unknown_metadata = true;
+    expect(&inventory, &kafka, "a move drops the commit metadata of ranker");
 }
 
 #[test]

@@ -245,7 +245,7 @@ pub enum Body {
         /// ACLs that only the target has.
         extra: Vec<String>,
     },
-    /// Empty partitions of the target were advanced to the source's log start offsets (`offsets: identical`).
+    /// Empty partitions of the target were advanced, so that records keep their offsets.
     OffsetsFilled { topic: String, ranges: Vec<FilledRange> },
     /// The link has not copied these records, which precede the plan's `start`. Follows the topic's
     /// `TopicLinked`.

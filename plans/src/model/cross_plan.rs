@@ -24,6 +24,19 @@ impl PlanFile {
         PlanFile { file: file.into(), plan, positions: BTreeMap::new() }
     }
 
+    /// Whether the file has the key `offsets`, so that a person has chosen the value.
+    pub fn sets_offsets(&self) -> bool {
+        self.positions.contains_key("offsets")
+    }
+
+    /// `linked` is the plan of the same migration. Its records already have their offsets, so a file without
+    /// the key does not change the mode.
+    pub fn continue_offsets_of(&mut self, linked: &Plan) {
+        if !self.sets_offsets() {
+            self.plan.offsets = linked.offsets;
+        }
+    }
+
     /// A problem of something that this plan names: `source`, `topics[NAME]`, `uses[NAME]`, `groups[NAME]`,
     /// `groups[NAME].after[OTHER]`. With an unknown path the problem is about the whole file.
     pub fn problem_at(&self, path: &str, message: impl Into<String>, fix: impl Into<String>) -> Problem {

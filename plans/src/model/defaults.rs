@@ -343,7 +343,8 @@ impl Plan {
         let security = if self.security == Security::Copy { "copy" } else { "own" };
         list.add("security", security, "own", "the target's ACLs are changed only on request");
         let offsets = if self.offsets == Offsets::Identical { "identical" } else { "translated" };
-        list.add("offsets", offsets, "translated", "filling and padding need more permissions");
+        list.add("offsets", offsets, "identical", "offsets stored outside Kafka stay valid");
+        list.names("translate_offsets_of", &self.translate_offsets_of, "every topic keeps its offsets");
         list.add("start", self.start.to_string(), "earliest", "records are omitted only on request");
         list.names("omit_history_of", &self.omit_history_of, "unlimited retention is copied whole");
         let schemas = if self.schemas == Schemas::Copy { "copy" } else { "own" };

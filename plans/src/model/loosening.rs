@@ -95,7 +95,7 @@ impl Looser {
             "after" | "writes" | "transactional_ids" | "uses" | "connectors" | "readiness.require" => {
                 Looser::WithFewerNames
             }
-            "ignored_topics" | "omit_history_of" => Looser::WithMoreNames,
+            "ignored_topics" | "omit_history_of" | "translate_offsets_of" => Looser::WithMoreNames,
             "regions" => Looser::WithMoreNamesOrNone,
             // Other keys can imply these two, so their effect is compared instead.
             "freshness.enabled" | "readiness.failures" => Looser::Never,

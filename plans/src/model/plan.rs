@@ -77,11 +77,16 @@ pub struct Plan {
     /// The budgets of the scorecard, and the domains that must pass before the family moves for good.
     #[serde(default, skip_serializing_if = "is_default")]
     pub readiness: ReadinessOptions,
-    /// `translated`: a Kafka target assigns its own offsets, and the link translates committed offsets.
-    /// `identical`: the link also gives each record the offset that it has on the source, for applications
-    /// that store offsets outside Kafka. The bundled broker always has identical offsets.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// `identical`: each record gets the offset that it has on the source, so offsets that applications store
+    /// outside Kafka stay valid. `translated`: a Kafka target assigns its own offsets, and the link translates
+    /// only committed offsets. A plan without this key keeps the value of its active link. The bundled broker
+    /// always has identical offsets.
+    #[serde(default = "Offsets::when_omitted", skip_serializing_if = "Offsets::is_omitted")]
     pub offsets: Offsets,
+    /// Topics that have translated offsets, while the plan's other topics keep theirs. List a topic only if no
+    /// application stores its offsets outside Kafka.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub translate_offsets_of: Vec<String>,
     /// Where the link begins in each partition. `earliest`: at the first record. `needed`: an hour before the
     /// lowest committed offset of any group. An age such as `7d`, or a time such as `2026-01-31T00:00:00Z`:
     /// at the first record since then. Topics that hold state, such as compacted topics, changelogs and
@@ -98,9 +103,20 @@ pub struct Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Offsets {
-    #[default]
     Translated,
+    #[default]
     Identical,
+}
+
+/// The canonical form omits `translated`, and the hashes in the journal and the evidence depend on that.
+impl Offsets {
+    fn when_omitted() -> Offsets {
+        Offsets::Translated
+    }
+
+    fn is_omitted(&self) -> bool {
+        *self == Offsets::when_omitted()
+    }
 }
 
 /// Keys that were added after a release are omitted from the canonical form at their default, so that plans
@@ -775,6 +791,7 @@ impl Plan {
             evidence: EvidenceOptions::default(),
             security: Security::default(),
             offsets: Offsets::default(),
+            translate_offsets_of: Vec::new(),
             start: Start::default(),
             omit_history_of: Vec::new(),
             waves: Waves::default(),
@@ -784,6 +801,11 @@ impl Plan {
             freshness: FreshnessOptions::default(),
             readiness: ReadinessOptions::default(),
         }
+    }
+
+    /// Whether the plan lets a Kafka target assign its own offsets in any topic.
+    pub fn translates_offsets(&self) -> bool {
+        self.offsets == Offsets::Translated || !self.translate_offsets_of.is_empty()
     }
 
     /// Whether the plan's author has chosen the scorecard. A plan of `discover` only measures freshness, without a budget.

@@ -15,7 +15,7 @@ use super::tree::{self, Node, Position, Value};
 use super::{read_readiness, rules};
 use crate::start::Start;
 
-const PLAN_FIELDS: [&str; 21] = [
+const PLAN_FIELDS: [&str; 22] = [
     "family",
     "source",
     "target",
@@ -35,6 +35,7 @@ const PLAN_FIELDS: [&str; 21] = [
     "freshness",
     "readiness",
     "offsets",
+    "translate_offsets_of",
     "start",
     "omit_history_of",
 ];
@@ -178,6 +179,8 @@ impl Reading {
         let schemas = fields.word("schemas", &words, Schemas::default(), &mut self.problems);
         let words = [("translated", Offsets::Translated), ("identical", Offsets::Identical)];
         let offsets = fields.word("offsets", &words, Offsets::default(), &mut self.problems);
+        let translated = fields.names("translate_offsets_of", &mut self.problems);
+        translated.iter().for_each(|topic| rules::check_topic_name(topic, &mut self.problems));
         let connectors = self.connectors(&fields, &groups);
         let readiness = read_readiness::readiness(&fields, &groups, &mut self.problems);
         let omit_history_of = fields.names("omit_history_of", &mut self.problems);
@@ -197,6 +200,7 @@ impl Reading {
             waves,
             schemas,
             offsets,
+            translate_offsets_of: translated.into_iter().map(|topic| topic.value).collect(),
             start: self.start(&fields),
             omit_history_of: omit_history_of.into_iter().map(|topic| topic.value).collect(),
             connectors,

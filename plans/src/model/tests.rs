@@ -92,7 +92,7 @@ fn explain_names_every_field_of_the_file() {
     let readiness = fields(&serde_json::json!(plan.freshness)) + fields(&serde_json::json!(plan.readiness));
     assert_eq!(
         settings.len(),
-        options + readiness + of_group + 12, /* offsets, start, omit_history_of, uses, ignored_topics, security, schemas, connectors, regions, waves */
+        options + readiness + of_group + 13, /* offsets, translate_offsets_of, start, omit_history_of, uses, ignored_topics, security, schemas, connectors, regions, waves */
         "{settings:?}"
     );
     let changed = plan.explain().into_iter().find(|setting| setting.path == "gates.lag_max").unwrap();
@@ -110,11 +110,11 @@ fn schemas_and_connectors_change_the_hash_only_if_they_are_set() {
 }
 
 #[test]
-fn only_identical_offsets_change_the_hash() {
-    let plain = read(&with("")).plan;
-    assert!(!plain.canonical().contains("\"offsets\""));
-    assert_eq!(read(&with("offsets: translated")).plan.hash(), plain.hash());
-    assert_ne!(read(&with("offsets: identical")).plan.hash(), plain.hash());
+fn a_file_without_the_key_has_identical_offsets_and_a_stored_plan_without_it_has_translated_ones() {
+    assert_eq!(read(&with("")).plan.hash(), read(&with("offsets: identical")).plan.hash());
+    let translated = read(&with("offsets: translated")).plan;
+    assert!(!translated.canonical().contains("offsets\":\""));
+    assert_eq!(serde_json::from_str::<Plan>(&translated.canonical()).unwrap(), translated);
 }
 
 #[test]
@@ -437,7 +437,7 @@ fn a_problem_that_only_a_cluster_can_show_has_a_position_too() {
 #[test]
 fn the_canonical_form_does_not_change_unseen() {
     // Journals and evidence name plans by this hash: a change here needs a new derivation context.
-    let plan = example("product-views");
+    let plan = Plan { offsets: Offsets::Translated, ..example("product-views") };
     insta::assert_snapshot!(format!("{}\n{}", plan.canonical(), plan.hash()));
 }
 

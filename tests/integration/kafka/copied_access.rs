@@ -90,6 +90,7 @@ async fn first_writes(sides: &Sides) -> AclWrites {
             source_bootstrap: String::new(),
             target_bootstrap: String::new(),
             target_ignores_subnets: false,
+            filling_topics: Default::default(),
         },
         service: &[],
         link_principal: None,

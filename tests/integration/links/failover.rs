@@ -382,6 +382,10 @@ async fn a_source_that_returns_after_a_completion_without_it_raises_an_alarm() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_redeliveries_in_a_used_topic_are_counted_in_the_offsets_of_the_source() {
     let sites = Sites::start(Target::Kafka, &[]).await;
+    let translated = format!(
+        "family: {FAMILY}\nsource: legacy\ntarget: new\ntopics: [{TOPIC}, {OUTPUT}]\noffsets: translated\n"
+    );
+    assert_done(&sites.service.link("plan.yaml", &translated, &request()).await.unwrap().ended().await);
     let mut producer = Producer::new(&sites.source.client, "orders", Protocol::V1, Duration::from_secs(600));
     producer.init().await.unwrap();
     producer.send(&BTreeMap::from([(partition(), vec![(Bytes::new(), Bytes::new())])])).await.unwrap();

@@ -222,9 +222,11 @@ async fn a_kafka_target_needs_identical_offsets_and_the_producer_cutover_before_
     let estate = NamedSource::start().await;
     let target = estate.kafka_target().await;
     let service = estate.serve(estate.with_name(), json!({ "bootstrap": target.address })).await;
-    let rejected = service.link("plan.yaml", &plan(""), &request()).await.err();
-    assert!(format!("{rejected:?}").contains("set `offsets: identical`"), "{rejected:#?}");
-    estate.expect_doctor("", &[("offsets", Fail, FAMILY)]).await;
+    for keys in ["offsets: translated", "translate_offsets_of: [views]"] {
+        let rejected = service.link("plan.yaml", &plan(keys), &request()).await.err();
+        assert!(format!("{rejected:?}").contains("set `offsets: identical`"), "{rejected:#?}");
+        estate.expect_doctor(keys, &[("offsets", Fail, FAMILY)]).await;
+    }
     assert_done(&try_link(&service, IDENTICAL).await);
     let before = switch_when(&service, |switch| switch.leads_to == Some(Side::Source)).await;
     assert!(mentions(&before.name_switch.unwrap().obstacles, "--producers"));

@@ -362,14 +362,12 @@ async fn a_purge_takes_the_sources_direct_writes_only_with_their_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_link_after_a_purge_does_not_warn_of_different_offsets() {
+async fn a_new_link_after_a_purge_needs_no_decision_about_offsets() {
     let estate = linked(Target::Kafka).await;
     purge(&estate.source, 6).await;
     await_offset(&estate.target, OffsetSpec::Earliest, 6).await;
     done(estate.service.cancel(FAMILY, &request()).await.unwrap().ended().await);
-    let linked = estate.service.link("plan.yaml", &plan(), &request()).await.unwrap().ended().await;
-    assert!(!format!("{linked:?}").contains("offsets will differ"), "{linked:#?}");
-    done(linked);
+    done(estate.service.link("plan.yaml", &plan(), &request()).await.unwrap().ended().await);
     estate.stop().await;
 }
 

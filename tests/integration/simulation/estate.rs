@@ -221,8 +221,8 @@ impl Choices {
         }
         let mut plan =
             format!("family: {family}\nsource: old\ntarget: new\ntopics: [{}]\n", names.join(", "));
-        if AGENDA.offsets == Offsets::Identical {
-            plan += "offsets: identical\n";
+        if AGENDA.offsets == Offsets::Translated {
+            plan += "offsets: translated\n";
         }
         if AGENDA.history == History::RecentHistory {
             plan += &format!("start: {START_AGE_S}s\n");

@@ -1,4 +1,5 @@
 family: views
 source: legacy
 target: target
+offsets: translated
 topics: [{ pattern: "views-.*" }]

@@ -1,5 +1,6 @@
 family: views
 source: legacy
 target: target
+offsets: translated
 topics: [views]
 groups: [{ name: ranker, pause_max: 30s }]

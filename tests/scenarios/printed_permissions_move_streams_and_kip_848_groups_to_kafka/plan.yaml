@@ -1,6 +1,7 @@
 family: views
 source: legacy
 target: target
+offsets: translated
 topics: [views, totals, orders]
 groups:
   - { streams: ranker, writes: [totals], pause_max: 30s }

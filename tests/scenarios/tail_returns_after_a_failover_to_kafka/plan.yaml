@@ -1,6 +1,7 @@
 family: views
 source: legacy
 target: target
+offsets: translated
 topics: [views]
 groups: [{ name: ranker, pause_max: 30s }]
 link: { sync_interval: 500ms }

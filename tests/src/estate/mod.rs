@@ -103,7 +103,7 @@ impl Estate {
     pub async fn try_link_plan(&self, groups: &str) -> OperationView {
         let plan = format!(
             "family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n\
-             groups: [{groups}]\n\
+             groups: [{groups}]\noffsets: translated\n\
              gates: {{ lag_max: 10m, uncompared_max: 10m }}\n"
         );
         self.service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await

@@ -144,6 +144,10 @@ impl Backlog {
             }
         }
         self.account.set_racing(!self.racing.is_empty());
+        self.charge(bytes, now);
+    }
+
+    pub fn charge(&mut self, bytes: u64, now: Duration) {
         self.account.charge(bytes);
         self.charged_at = now;
         if self.bytes_per_s > 0 {

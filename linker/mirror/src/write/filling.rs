@@ -5,6 +5,9 @@
 //! log never has more than one batch, and a `read_committed` consumer receives nothing. The log's offsets are
 //! the only state.
 //!
+//! A topic that is only compacted rejects DeleteRecords, and must keep its log start offset: a stored offset
+//! before it would be out of range. Its fillers stay until the log cleaner removes them as aborted records.
+//!
 //! A coordinator can write an abort marker twice. Each step therefore begins at the observed end offset, and
 //! the last offsets are filled with WriteTxnMarkers if the target allows that.
 
@@ -47,11 +50,21 @@ const KEY: &[u8] = b"";
 /// The transactional producers that fill the partitions of one link.
 pub struct Fillers([tokio::sync::Mutex<Filler>; SLOTS]);
 
+/// What removes the fillers of a topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Disposal {
+    DeleteRecords,
+    LogCleaner,
+}
+
 pub struct Filler {
     mirror: Arc<Mirror>,
     producer: Producer,
     /// The partition of the last step, to which the following fields apply.
     id: Option<TopicPartition>,
+    disposal: Disposal,
+    /// The fillers before this offset are left to the log cleaner, and are not read again.
+    checked_to: i64,
     /// A broker mutes a throttled connection, so the abort and the deletion use other ones.
     connection: Option<Arc<Connection>>,
     /// For the requests to the leader that must not be retried.
@@ -69,7 +82,7 @@ pub struct Filler {
 
 /// The result of one step.
 pub struct Filled {
-    /// The log is empty, and ends here.
+    /// The log ends here.
     pub end: i64,
     /// The time until the target's quota allows the next step.
     pub throttle: Duration,
@@ -101,6 +114,8 @@ impl Fillers {
                 mirror: mirror.clone(),
                 producer: Producer::new(&mirror.target, transactional_id),
                 id: None,
+                disposal: Disposal::DeleteRecords,
+                checked_to: 0,
                 connection: None,
                 control_connection: None,
                 may_write_markers: None,
@@ -112,13 +127,15 @@ impl Fillers {
         }))
     }
 
-    pub async fn of(&self, id: &TopicPartition) -> tokio::sync::MutexGuard<'_, Filler> {
+    pub async fn of(&self, id: &TopicPartition, disposal: Disposal) -> tokio::sync::MutexGuard<'_, Filler> {
         let mut filler = self.0[slot_of(id)].lock().await;
         if filler.id.replace(id.clone()).is_some_and(|last| last.topic != id.topic) {
             filler.records_max = BATCH_RECORDS_MAX;
             filler.needs_current_time = false;
             filler.may_write_markers = None;
         }
+        filler.disposal = disposal;
+        filler.checked_to = 0;
         filler.connection = None;
         filler.control_connection = None;
         filler.is_first = true;
@@ -134,12 +151,13 @@ impl Filler {
     /// The target fails.
     pub async fn delete_fillers(&mut self, id: &TopicPartition) -> Result<Range<i64>, LinkerError> {
         self.producer.initialize().await.map_err(failed(id))?;
-        let log = self.offset(id, OffsetSpec::Earliest).await?..self.offset(id, OffsetSpec::LogEnd).await?;
+        let unchecked = self.offset(id, OffsetSpec::Earliest).await?.max(self.checked_to);
+        let log = unchecked..self.offset(id, OffsetSpec::LogEnd).await?;
         let fillers = self.read_fillers(id, OnlyFillers { before: log.start }, log.end).await?;
         let start = fillers.before.min(log.end);
         // Also sent for an empty log, so that no filler is written which the link may not delete.
-        self.delete(id, fillers.permit(id, start).ok_or_else(|| failed(id)(not_permitted(&id.topic)))?)
-            .await?;
+        let permit = fillers.permit(id, start).ok_or_else(|| failed(id)(not_permitted(&id.topic)))?;
+        self.delete(id, permit, start).await?;
         Ok(start..log.end)
     }
 
@@ -152,7 +170,7 @@ impl Filler {
         if log.is_empty() {
             return Ok(log.end);
         }
-        Err(written_by_another_producer(id, log.start))
+        Err(self.written_by_another_producer(id, log.start))
     }
 
     /// The offsets of the batch of fillers that another producer's record has overtaken, if `log` has one.
@@ -167,7 +185,30 @@ impl Filler {
         self.first_batch(id, log, has_fillers).await.map_err(failed(id))
     }
 
-    /// Fills the first of `offsets`. The log must be empty, and end at their start.
+    /// The offset of the first batch within `log` that still has records.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub async fn first_record(
+        &self,
+        id: &TopicPartition,
+        log: Range<i64>,
+    ) -> Result<Option<i64>, LinkerError> {
+        let first = self.first_batch(id, log, |batch| batch.record_count() > 0).await;
+        Ok(first.map_err(failed(id))?.map(|offsets| offsets.start))
+    }
+
+    /// Appends one marker, with which the broker can begin a new segment.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub async fn write_marker(&mut self, id: &TopicPartition) -> Result<(), LinkerError> {
+        let identity = self.producer.initialize().await.map_err(failed(id))?;
+        self.producer.add(identity, vec![id.clone()]).await.map_err(failed(id))?;
+        self.producer.abort(identity).await.map_err(failed(id))
+    }
+
+    /// Fills the first of `offsets`. The log must have no other records, and end at their start.
     ///
     /// # Errors
     /// As [`Filler::clean`].
@@ -206,10 +247,10 @@ impl Filler {
         };
         let is_complete = end == offsets.start + records + 1;
         match permit {
-            Some(permit) if is_complete && end < offsets.end => {
+            Some(permit) if is_complete && end < offsets.end && self.disposal == Disposal::DeleteRecords => {
                 self.delete_on_leader(id, permit, end).await?
             }
-            Some(permit) if is_complete => self.delete(id, permit).await?,
+            Some(permit) if is_complete => self.delete(id, permit, end).await?,
             Some(_) | None => end = self.clean(id).await?,
         }
         let error = match written {
@@ -305,7 +346,7 @@ impl Filler {
         let end = self.offset(id, OffsetSpec::LogEnd).await?;
         let mut fillers = self.read_fillers(id, OnlyFillers { before: log_start }, end).await?;
         if fillers.before < end {
-            return Err(written_by_another_producer(id, fillers.before));
+            return Err(self.written_by_another_producer(id, fillers.before));
         }
         let transactional_id = Some(self.producer.transactional_id.as_str());
         let pending = connection.begin_produce_as(transactional_id, ACKS, RESPONSE_TIMEOUT, &request).await;
@@ -372,20 +413,30 @@ impl Filler {
             return Ok(());
         }
         self.control_connection = None;
-        self.delete(id, permit).await
+        self.delete(id, permit, before).await
     }
 
-    async fn delete(&self, id: &TopicPartition, permit: Permit) -> Result<(), LinkerError> {
+    async fn delete(&mut self, id: &TopicPartition, permit: Permit, before: i64) -> Result<(), LinkerError> {
+        if self.disposal == Disposal::LogCleaner {
+            self.checked_to = before;
+            return Ok(());
+        }
         let mut outcomes = remove_records(&self.mirror.target, &[permit]).await.map_err(failed(id))?;
         outcomes.remove(id).transpose().map(drop).map_err(failed(id))
     }
-}
 
-fn written_by_another_producer(id: &TopicPartition, offset: i64) -> LinkerError {
-    LinkerError::refused(
-        format!("another producer has written to {id} on the target, at offset {offset}"),
-        "stop that producer, save its records, and remove them with kafka-delete-records.sh",
-    )
+    fn written_by_another_producer(&self, id: &TopicPartition, offset: i64) -> LinkerError {
+        let removal = match self.disposal {
+            Disposal::DeleteRecords => "remove them with kafka-delete-records.sh",
+            Disposal::LogCleaner => {
+                "copy the topic again, as in docs/guides/linking.md#copying-a-topic-again"
+            }
+        };
+        LinkerError::refused(
+            format!("another producer has written to {id} on the target, at offset {offset}"),
+            format!("stop that producer, save its records, and {removal}"),
+        )
+    }
 }
 
 fn has_fillers(batch: &Batch) -> bool {

@@ -5,9 +5,11 @@
 //! redeployed yet leaves gaps on that side, so the side that receives the copies of its records needs padding
 //! too.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tokio::sync::watch;
 use towpath_linker_base::error::Side;
 use towpath_plans::gates::is_internal_topic;
 use towpath_plans::offsets::PADDING_MAX;
@@ -46,6 +48,29 @@ impl Mirror {
         self.streams_applications.iter().any(|application| is_internal_topic(application, topic))
     }
 
+    /// Whether the plan asks for identical offsets in this topic of a Kafka target.
+    pub fn keeps_offsets_of(&self, topic: &str) -> bool {
+        self.identical_offsets
+            && !self.is_streams_topic(topic)
+            && !self.translated_topics.iter().any(|listed| listed == topic)
+    }
+
+    /// The topics with a partition that waits for its filling.
+    pub fn filling_topics(&self) -> BTreeSet<String> {
+        let mut topics = BTreeSet::new();
+        for MirroredPartition { replicator, .. } in self.partitions() {
+            if replicator.mapping().is_some_and(|mapping| mapping.lock().is_filling()) {
+                topics.insert(replicator.id.topic.clone());
+            }
+        }
+        topics
+    }
+
+    /// Changes when the filling of a partition ends.
+    pub fn filled(&self) -> watch::Receiver<()> {
+        self.filled.subscribe()
+    }
+
     /// Applies the plan's `offsets` to a partition that is not fetched yet.
     pub fn align(&self, id: &TopicPartition, mapping: &mut OffsetMapping) {
         let is_unwritten = mapping.author(Side::Target).is_none();
@@ -58,17 +83,15 @@ impl Mirror {
                     && mapping.end().source > mapping.end().target
             }
         };
+        let keeps_offsets = self.keeps_offsets_of(&id.topic);
         let alignment = match mapping.alignment() {
-            Some(Alignment::Identical) if !self.identical_offsets => Alignment::Abandoned,
-            None | Some(Alignment::Abandoned) if self.identical_offsets => {
-                if self.is_streams_topic(&id.topic) {
-                    Alignment::Translated
-                } else if needs_filling {
-                    Alignment::Filling { since_ms: self.env.now_ms() }
-                } else {
-                    Alignment::Identical
-                }
+            Some(Alignment::Identical) if !keeps_offsets => Alignment::Abandoned,
+            None | Some(Alignment::Abandoned) if keeps_offsets && needs_filling => {
+                Alignment::Filling { since_ms: self.env.now_ms() }
             }
+            None | Some(Alignment::Abandoned) if keeps_offsets => Alignment::Identical,
+            // Without an alignment, the partition would be padded like the write-back of the bundled broker.
+            None if self.identical_offsets => Alignment::Abandoned,
             _ => return,
         };
         mapping.set_alignment(alignment);
@@ -84,6 +107,7 @@ impl Mirror {
         replicator.turn(self.direction(), &mapping, 0);
         self.mark_outcome_unknown(replicator, &mut mapping);
         self.maps.request_save();
+        self.filled.send_replace(());
     }
 
     /// Continues the filling if retention has advanced the source's log start offset before the first fetch.

@@ -6,6 +6,7 @@
 pub(crate) mod appender;
 mod empty_transactions;
 pub mod filling;
+mod history;
 mod identical;
 mod late_start;
 mod loss;

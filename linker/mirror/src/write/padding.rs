@@ -25,6 +25,8 @@ use towpath_linker_base::cluster::permissions::principal;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::gates::{Permission, Resource, padding_id_prefix, padding_right};
+use towpath_plans::model::{format_count, format_rounded};
+use towpath_plans::offsets::{UNASKED_MS_MAX, padding_ms, translation_fix};
 use towpath_wire::client::admin::{
     ActiveProducer, Each, list_transactions, may_write_transactional_ids, recent_producers,
 };
@@ -263,7 +265,7 @@ impl Mirror {
     /// padding that fails.
     pub fn padding_alarm(&self) -> Option<Alarm> {
         if self.identical_offsets {
-            return self.failed_padding_alarm();
+            return self.failed_padding_alarm().or_else(|| self.slow_padding_alarm());
         }
         let lacks_permission = self.padding.denials.lock().lacks_permission;
         (lacks_permission && !self.pads() && self.missing_padding() > 0).then(|| self.cannot_pad())
@@ -284,9 +286,27 @@ impl Mirror {
         Some(Alarm::new(
             AlarmKind::PaddingFailed,
             format!("records are not mirrored, because the link cannot pad offsets on the {side}: {error}"),
-            "let the service run transactions there (see `towpath plan permissions`), or link the plan without \
-             `offsets: identical`",
+            "let the service run transactions there (see `towpath plan permissions`), or list the topics under \
+             `translate_offsets_of` if no application stores their offsets outside Kafka",
         ))
+    }
+
+    /// A large aborted transaction, or a log cleaner that has overtaken the mirror, needs a person's decision.
+    fn slow_padding_alarm(&self) -> Option<Alarm> {
+        let side = self.origin().other();
+        let (id, offsets) =
+            self.partitions().iter().find_map(|MirroredPartition { replicator, .. }| {
+                let offsets = replicator.mapping()?.lock().padding_ahead(side).unsigned_abs();
+                (padding_ms(offsets) > UNASKED_MS_MAX).then(|| (replicator.id.clone(), offsets))
+            })?;
+        let cause = format!(
+            "the records of {id} wait until the link has padded {} on the {side}, which takes an estimated {}",
+            format_count(offsets, "offset"),
+            format_rounded(padding_ms(offsets))
+        );
+        let fix =
+            format!("wait; or {}", translation_fix(&self.translated_topics, std::slice::from_ref(&id.topic)));
+        Some(Alarm::new(AlarmKind::PaddingFailed, cause, fix))
     }
 
     fn cannot_pad(&self) -> Alarm {

@@ -27,6 +27,8 @@ pub(super) struct AccessChanges {
     pub changes_agreed_quota: bool,
     /// What somebody has removed from the target, and the link restores.
     pub restored: Vec<String>,
+    /// Whether a grant waits for the end of a filling.
+    pub awaits_filling: bool,
     /// The changes that the link does not follow.
     pub alarms: Vec<Alarm>,
 }

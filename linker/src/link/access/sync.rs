@@ -484,7 +484,7 @@ impl Access {
         alarms
     }
 
-    /// `None` until the ACLs and users have been copied, and while a copy fails.
+    /// `None` until the ACLs and users have been copied, and while a copy fails or waits for a filling.
     pub fn admission(&self) -> Option<Admission> {
         self.admission.lock().clone()
     }
@@ -508,11 +508,13 @@ impl Access {
         while !stop.is_cancelled() {
             // A held Streams instance fails if it is denied a new internal topic.
             let mut grown = self.mirror.grown();
+            let mut filled = self.mirror.filled();
             let Some(()) = stop.run_until_cancelled(self.sync()).await else { return };
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.mirror.schedule.next(PollKind::Steady, interval) => {}
                 _ = grown.changed() => {}
+                _ = filled.changed(), if self.admission().is_none() => {}
             }
         }
     }
@@ -553,7 +555,8 @@ impl Access {
         stored.save().await?;
         compared.missing = changes.acls.added().cloned().collect();
         let copied = self.sides.copy(&changes.acls, &compared).await;
-        *self.admission.lock() = copied.is_ok().then(|| compared.admission.clone());
+        let is_complete = copied.is_ok() && !changes.awaits_filling;
+        *self.admission.lock() = is_complete.then(|| compared.admission.clone());
         copied?;
         if let Some(sentence) = logins::changes_in_words(&compared.changed_passwords) {
             self.unwritten.lock().push(Body::Noted { sentence });
@@ -625,10 +628,12 @@ impl Access {
             link_principal: self.sides.principal_on_target(&listed.at_target),
         };
         let delay = Duration::from_millis(self.mirror.limits.topic_check_ms);
-        let AclChanges { writes, restored, alarms } = comparison.decide(&mut agreed.acls, |removed| {
-            self.revocations.lock().retain_confirmed(removed, self.mirror.env.elapsed(), delay);
-        });
-        let mut changes = AccessChanges { acls: writes, restored, alarms, ..AccessChanges::default() };
+        let AclChanges { writes, restored, awaits_filling, alarms } =
+            comparison.decide(&mut agreed.acls, |removed| {
+                self.revocations.lock().retain_confirmed(removed, self.mirror.env.elapsed(), delay);
+            });
+        let mut changes =
+            AccessChanges { acls: writes, restored, awaits_filling, alarms, ..AccessChanges::default() };
         changes.decide_credentials(named_users, new_users, listed, &situation, &mut agreed.credentials);
         if let Some(target) = &compared.quotas.target {
             changes.decide_quotas(&compared.quotas.source, target, situation.phase, &mut agreed.quotas);
@@ -662,6 +667,7 @@ impl Access {
             source_bootstrap: self.sides.source.config.bootstrap.join(","),
             target_ignores_subnets: self.sides.ignores_subnets(Side::Target),
             target_bootstrap: self.sides.target.config.bootstrap.join(","),
+            filling_topics: self.mirror.filling_topics(),
         }
     }
 }

@@ -16,14 +16,16 @@ use towpath_linker_base::schedule::PollKind;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::{Alignment, Both};
 use towpath_linker_mirror::partition::replicator::Replicator;
-use towpath_linker_mirror::write::filling::Fillers;
+use towpath_linker_mirror::write::filling::{Disposal, Fillers};
 use towpath_plans::alarms::{Alarm, AlarmKind};
 use towpath_plans::evidence::{Body, FilledRange};
+use towpath_plans::offsets::{PADDING_MAX, translation_fix};
 use towpath_wire::client::TopicPartition;
 
-use super::forecast::{Cleanup, Logs, excessive_padding, logs};
+use super::forecast::logs;
+use super::method::{Cleanup, Logs, Method, Obstacle, SourceTopic};
 use super::readers::{OtherGroups, Readers};
-use super::{searches, segments};
+use super::{Wait, searches, segments};
 use crate::link::Link;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -34,8 +36,17 @@ const PATTERNS_RESOLVED_MS: i64 = 330_000;
 const STOP_MAX: Duration = Duration::from_secs(5);
 /// The brokers of a new topic return errors for a moment.
 const FAILURES_WITHOUT_ALARM: u32 = 3;
+/// The filling for a compacted history ends this far before the sum of its gaps. The marker that closes the
+/// segment takes one of these offsets, and so does each repetition of it. The mirror pads the rest.
+const HISTORY_RESERVE: i64 = 8;
+const CLEANER_POLL: Duration = Duration::from_secs(1);
+/// By default, an idle log cleaner checks its logs every 15 s.
+const CLEANER_WAIT_WITHOUT_ALARM: Duration = Duration::from_secs(600);
 
-/// Runs until `stop`. A plan that has lost its key needs this too, for the partitions whose filling has
+/// The offset at which each partition begins on the source, and the offset that the target has reached.
+type Starts = BTreeMap<TopicPartition, Both<i64>>;
+
+/// Runs until `stop`. A plan with translated offsets needs this too, for the partitions whose filling has
 /// begun.
 pub(crate) async fn run(link: Arc<Link>, stop: CancellationToken) {
     if link.mirror.features.keeps_offsets {
@@ -80,6 +91,8 @@ struct Topic {
     name: String,
     replicators: Vec<Arc<Replicator>>,
     since_ms: i64,
+    /// The counted gaps of a compacted history, so that another attempt does not read the partition again.
+    gaps: BTreeMap<TopicPartition, i64>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -134,7 +147,9 @@ impl Filling<'_> {
         let name = &topic.name.clone();
         let (mut delays, mut failures) = (RetryPolicy::FOREVER.delays(&link.env), 0);
         while !self.stop.is_cancelled() {
-            match Box::pin(self.attempt(&mut topic)).await {
+            let outcome = Box::pin(self.attempt(&mut topic)).await;
+            link.filling.0.lock().waits.remove(name);
+            match outcome {
                 Ok(attempt) => {
                     failures = 0;
                     link.filling.0.lock().alarms.remove(name);
@@ -150,7 +165,9 @@ impl Filling<'_> {
                         let cause = format!(
                             "topic {name} is not mirrored, because its filling cannot continue: {cause}"
                         );
-                        let fix = format!("{fix}; or link the plan without `offsets: identical`");
+                        let topics = std::slice::from_ref(name);
+                        let fix =
+                            format!("{fix}; or {}", translation_fix(&link.plan.translate_offsets_of, topics));
                         let alarm = Alarm::new(AlarmKind::FillingFailed, cause, fix).of_topic(name);
                         link.filling.0.lock().alarms.insert(name.clone(), alarm);
                     }
@@ -185,21 +202,25 @@ impl Filling<'_> {
         let source = self.copied_logs(topic).await?;
         let target = logs(&mirror.target, Side::Target, &ids).await?;
         let cleanup = Cleanup::of(&segments::configs(&mirror.target, &topic.name).await?);
-        let alignment = if !mirror.identical_offsets {
-            Alignment::Abandoned
-        } else if cleanup.marker_retention_needed(&mirror.target).await.is_some()
-            || (cleanup.compacts && excessive_padding(&mirror.source, &source, cleanup).await?.is_some())
-        {
-            Alignment::Translated
-        } else {
-            Alignment::Identical
+        let mut method = None;
+        if mirror.keeps_offsets_of(&topic.name) {
+            // Transactions only make the padding slower, which no longer needs a decision here.
+            let have_producers_moved = mirror.origin() == Side::Target;
+            let described =
+                SourceTopic { logs: &source, cleanup, has_transactions: false, have_producers_moved };
+            method = Some(Box::pin(described.method(&mirror.source, &mirror.target)).await?);
+        }
+        let alignment = match method {
+            None => Alignment::Abandoned,
+            Some(Method::Impossible(_)) => Alignment::Translated,
+            Some(Method::Padding { .. } | Method::CompactedHistory { .. }) => Alignment::Identical,
         };
         let mut starts = BTreeMap::new();
         let mut in_use = BTreeMap::new();
         for (id, log) in &target {
             let mut start = Both { source: source.get(id).map_or(0, |log| log.start), target: log.start };
-            if !log.is_empty() && cleanup.deletes && start.source > 0 {
-                let mut filler = self.fillers.of(id).await;
+            if !log.is_empty() && (start.source > 0 || !cleanup.deletes) {
+                let mut filler = self.fillers.of(id, cleanup.disposal()).await;
                 let remaining = filler.delete_fillers(id).await?;
                 start.target = remaining.start;
                 // After the producer cutover, applications may write here. Their records must be written back,
@@ -225,23 +246,133 @@ impl Filling<'_> {
                 return Ok(Attempt::Finished);
             }
         }
-        if alignment == Alignment::Identical
-            && cleanup.deletes
-            && Box::pin(self.reach(topic, &mut starts)).await? == Attempt::Postponed
-        {
+        let filled = match method {
+            Some(Method::Impossible(obstacle)) if !self.has_translated_partition(topic) => {
+                let Obstacle { cause, remedy } = obstacle;
+                return Err(LinkerError::refused(
+                    format!("its offsets cannot be identical, because {cause}"),
+                    remedy.unwrap_or_else(|| "remove the topic from the plan".to_owned()),
+                ));
+            }
+            Some(Method::Padding { .. }) if cleanup.deletes => {
+                Box::pin(self.reach(topic, &mut starts, Disposal::DeleteRecords)).await?
+            }
+            Some(Method::CompactedHistory { .. }) => {
+                Box::pin(self.fill_history(topic, &source, &mut starts)).await?
+            }
+            None | Some(Method::Padding { .. } | Method::Impossible(_)) => Attempt::Finished,
+        };
+        if filled == Attempt::Postponed {
             return Ok(Attempt::Postponed);
+        }
+        if !cleanup.deletes {
+            if Box::pin(self.await_cleaner(topic, &mut starts, cleanup)).await? == Attempt::Postponed {
+                return Ok(Attempt::Postponed);
+            }
+            for (id, start) in starts.iter().filter(|(_, start)| start.target > start.source) {
+                if let Some(mapping) = mirror.maps.get(id) {
+                    mapping.lock().begin_history(start.target);
+                }
+            }
         }
         Box::pin(self.end(topic, &starts, alignment)).await?;
         Ok(Attempt::Finished)
     }
 
-    /// Lets the mirror start for the partitions in `starts`.
-    async fn end(
+    /// The new partitions of a topic whose offsets already differ need no decision.
+    fn has_translated_partition(&self, topic: &Topic) -> bool {
+        self.link.mirror.partitions().iter().any(|MirroredPartition { replicator, .. }| {
+            replicator.id.topic == topic.name
+                && replicator.mapping().is_some_and(|it| it.lock().alignment() == Some(Alignment::Translated))
+        })
+    }
+
+    /// Fills each partition that has too many gaps to pad by the sum of those gaps.
+    async fn fill_history(
+        &self,
+        topic: &mut Topic,
+        source: &Logs,
+        starts: &mut Starts,
+    ) -> Result<Attempt, LinkerError> {
+        let link = self.link;
+        // The count comes after this wait, because the mirror must pad what compaction removes after the count.
+        if self.waits_for_patterns(topic, &self.readers.check(link, &topic.name).await?) {
+            return Ok(Attempt::Postponed);
+        }
+        link.filling.0.lock().waits.insert(topic.name.clone(), Wait::Count);
+        for (id, log) in source {
+            if log.end <= PADDING_MAX || topic.gaps.contains_key(id) {
+                continue;
+            }
+            let counted = link.mirror.count_gaps(id, log.clone(), || self.is_interrupted(topic)).await?;
+            let Some(gaps) = counted else { return Ok(Attempt::Postponed) };
+            topic.gaps.insert(id.clone(), gaps);
+        }
+        link.filling.0.lock().waits.remove(&topic.name);
+        let mut goals = Starts::new();
+        for (id, start) in starts.iter() {
+            if let Some(gaps) = topic.gaps.get(id).filter(|gaps| **gaps > PADDING_MAX) {
+                goals.insert(id.clone(), Both { source: gaps - HISTORY_RESERVE, target: start.target });
+            }
+        }
+        let attempt = self.reach(topic, &mut goals, Disposal::LogCleaner).await?;
+        for (id, goal) in goals {
+            starts.entry(id).and_modify(|start| start.target = goal.target);
+        }
+        Ok(attempt)
+    }
+
+    /// Waits until the target's log cleaner has removed all fillers. It never cleans the active segment.
+    async fn await_cleaner(
         &self,
         topic: &Topic,
-        starts: &BTreeMap<TopicPartition, Both<i64>>,
-        alignment: Alignment,
-    ) -> Result<(), LinkerError> {
+        starts: &mut Starts,
+        cleanup: Cleanup,
+    ) -> Result<Attempt, LinkerError> {
+        let link = self.link;
+        let mut filled = Vec::new();
+        for (id, start) in starts.iter() {
+            if self.has_fillers(id, start.target).await? {
+                filled.push((id.clone(), start.target));
+            }
+        }
+        if filled.is_empty() {
+            return Ok(Attempt::Finished);
+        }
+        let markers = async {
+            for (id, _) in &filled {
+                self.fillers.of(id, Disposal::LogCleaner).await.write_marker(id).await?;
+            }
+            Ok(())
+        };
+        Box::pin(segments::roll(&link.mirror.target, &topic.name, markers)).await?;
+        link.filling.0.lock().waits.insert(topic.name.clone(), Wait::LogCleaner);
+        let lag = Duration::from_millis(cleanup.compaction_lag_ms);
+        let overdue_at = link.env.elapsed() + lag + CLEANER_WAIT_WITHOUT_ALARM;
+        for (id, end) in filled {
+            while self.has_fillers(&id, end).await? {
+                if self.is_interrupted(topic) {
+                    return Ok(Attempt::Postponed);
+                }
+                if link.env.elapsed() >= overdue_at {
+                    link.filling.0.lock().alarms.insert(topic.name.clone(), overdue_cleaner_alarm(&id));
+                }
+                self.stop.run_until_cancelled(link.env.sleep(CLEANER_POLL)).await;
+            }
+            let after_markers = self.fillers.of(&id, Disposal::LogCleaner).await.delete_fillers(&id).await?;
+            starts.entry(id).and_modify(|start| start.target = after_markers.start);
+        }
+        Ok(Attempt::Finished)
+    }
+
+    /// The log has only fillers and markers before `end`.
+    async fn has_fillers(&self, id: &TopicPartition, end: i64) -> Result<bool, LinkerError> {
+        let filler = self.fillers.of(id, Disposal::LogCleaner).await;
+        Ok(Box::pin(filler.first_record(id, 0..end)).await?.is_some_and(|offset| offset < end))
+    }
+
+    /// Lets the mirror start for the partitions in `starts`.
+    async fn end(&self, topic: &Topic, starts: &Starts, alignment: Alignment) -> Result<(), LinkerError> {
         let mirror = &self.link.mirror;
         segments::resume_rolling(&mirror.target, &topic.name).await?;
         self.record(topic, starts).await?;
@@ -271,7 +402,8 @@ impl Filling<'_> {
     async fn reach(
         &self,
         topic: &Topic,
-        starts: &mut BTreeMap<TopicPartition, Both<i64>>,
+        starts: &mut Starts,
+        disposal: Disposal,
     ) -> Result<Attempt, LinkerError> {
         let (link, mirror) = (self.link, &self.link.mirror);
         loop {
@@ -299,12 +431,14 @@ impl Filling<'_> {
             segments::suspend_rolling(&mirror.target, &topic.name).await?;
             let mut partitions = Vec::new();
             for (id, start) in starts.iter_mut().filter(|(_, start)| start.target < start.source) {
-                partitions.push(Box::pin(self.fill_partition(topic, id, start)));
+                partitions.push(Box::pin(self.fill_partition(topic, id, start, disposal)));
             }
             // A failure must not drop another partition's step, which would leave its fillers in the log.
             join_all(partitions).await.into_iter().collect::<Result<(), _>>()?;
-            for (id, log) in self.copied_logs(topic).await? {
-                starts.entry(id).and_modify(|start| start.source = log.start);
+            if disposal == Disposal::DeleteRecords {
+                for (id, log) in self.copied_logs(topic).await? {
+                    starts.entry(id).and_modify(|start| start.source = log.start);
+                }
             }
         }
     }
@@ -323,9 +457,10 @@ impl Filling<'_> {
         topic: &Topic,
         id: &TopicPartition,
         start: &mut Both<i64>,
+        disposal: Disposal,
     ) -> Result<(), LinkerError> {
         let link = self.link;
-        let mut filler = self.fillers.of(id).await;
+        let mut filler = self.fillers.of(id, disposal).await;
         if self.is_interrupted(topic) {
             return Ok(());
         }
@@ -351,11 +486,7 @@ impl Filling<'_> {
     }
 
     /// The entry precedes the end of the filling, so a crash can repeat it, but not omit it.
-    async fn record(
-        &self,
-        topic: &Topic,
-        starts: &BTreeMap<TopicPartition, Both<i64>>,
-    ) -> Result<(), LinkerError> {
+    async fn record(&self, topic: &Topic, starts: &Starts) -> Result<(), LinkerError> {
         let filled = topic.replicators.iter().filter_map(|replicator| {
             let (from, to) = (replicator.mapping()?.lock().end().target, starts.get(&replicator.id)?.target);
             (from < to).then_some(FilledRange { partition: replicator.id.partition, from, to })
@@ -369,4 +500,16 @@ impl Filling<'_> {
             .record_signed(None, vec![Body::OffsetsFilled { topic: topic.name.clone(), ranges }])
             .await
     }
+}
+
+fn overdue_cleaner_alarm(id: &TopicPartition) -> Alarm {
+    let topic = &id.topic;
+    let cause = format!(
+        "topic {topic} is not mirrored, because the target's log cleaner has not removed the filler records of {id}"
+    );
+    let fix = format!(
+        "check that the target's log cleaner runs, and that the topic accepts a `segment.ms` of one second; or copy the \
+         topic again with `translate_offsets_of: [{topic}]`, as in docs/guides/linking.md#copying-a-topic-again"
+    );
+    Alarm::new(AlarmKind::FillingFailed, cause, fix).of_topic(topic)
 }

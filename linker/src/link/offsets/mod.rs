@@ -2,6 +2,7 @@
 
 mod filling;
 pub(crate) mod forecast;
+mod method;
 pub(crate) mod producer_expiry;
 mod readers;
 mod searches;
@@ -19,9 +20,9 @@ use towpath_plans::offsets::{AFFECTED, filling_ms};
 use towpath_wire::client::TopicPartition;
 
 pub(crate) use self::filling::run;
+use self::forecast::names;
 pub use self::searches::Searches;
 use towpath_linker_base::error::Side;
-use towpath_linker_base::outage::named;
 use towpath_linker_mirror::MirroredPartition;
 use towpath_linker_mirror::maps::Both;
 use towpath_linker_mirror::partition::replicator::Replicator;
@@ -49,7 +50,14 @@ struct Reported {
     /// The topics for which a stopped group waits on the target.
     awaited: BTreeSet<String>,
     /// By topic.
+    waits: BTreeMap<String, Wait>,
     alarms: BTreeMap<String, Alarm>,
+}
+
+/// The steps before and after the filling of a compacted topic, whose duration is unknown.
+enum Wait {
+    Count,
+    LogCleaner,
 }
 
 impl FillingReport {
@@ -71,6 +79,7 @@ impl Link {
         // Whether new records get other offsets too.
         let mut stays_different = false;
         let (mut different, mut parted) = (BTreeSet::new(), Vec::new());
+        let mut with_history = BTreeSet::new();
         for MirroredPartition { replicator, .. } in mirror.partitions() {
             let id = &replicator.id;
             let Some(mapping) = replicator.mapping().map(|mapping| mapping.lock()) else {
@@ -91,6 +100,9 @@ impl Link {
             if differs {
                 stays_different |= !mapping.keeps_offsets() || mapping.end().source != mapping.end().target;
                 different.insert(id.topic.clone());
+            }
+            if mapping.history_end().is_some() {
+                with_history.insert(id.topic.clone());
             }
             parted.extend(mapping.parted().map(|Both { source, target }| PartedOffsets {
                 topic: id.topic.clone(),
@@ -115,19 +127,19 @@ impl Link {
                 format!("different in {ranges} (see the alarms); later records have identical offsets"),
             )
         } else if !different.is_empty() {
-            let topics = named(&Vec::from_iter(different.iter().map(String::as_str)));
+            let topics = names(&Vec::from_iter(different.iter().cloned()));
             (OffsetsState::Different, format!("different in {topics}; groups are translated, but {AFFECTED}"))
         } else if is_behind {
             (OffsetsState::Behind, "not valid on both clusters until the mirror has caught up".to_owned())
         } else if let Some(reason) = reason_to_wait {
             (OffsetsState::Behind, reason)
         } else if mirror.identical_offsets {
-            (OffsetsState::Identical, self.identical_summary(&searches.different_topics))
-        } else {
             (
                 OffsetsState::Identical,
-                "identical so far; only `offsets: identical` in the plan keeps them so".to_owned(),
+                self.identical_summary(&Vec::from_iter(with_history), &searches.different_topics),
             )
+        } else {
+            (OffsetsState::Identical, "identical so far, but the plan has `offsets: translated`".to_owned())
         };
         Some(OffsetsStatus {
             state,
@@ -145,17 +157,26 @@ impl Link {
             && lag_ms.is_some_and(|ms| ms.unsigned_abs() <= self.plan.gates.lag_ms_max)
     }
 
-    fn identical_summary(&self, different_searches: &[String]) -> String {
-        let records = if self.plan.groups.iter().any(|group| group.is_streams()) {
-            "identical, except in the internal topics of Kafka Streams"
-        } else {
-            "identical on both clusters"
-        };
-        if different_searches.is_empty() {
-            return records.to_owned();
+    fn identical_summary(&self, with_history: &[String], different_searches: &[String]) -> String {
+        let mut exceptions = Vec::new();
+        if self.plan.groups.iter().any(|group| group.is_streams()) {
+            exceptions.push("the internal topics of Kafka Streams".to_owned());
         }
-        let topics = named(&Vec::from_iter(different_searches.iter().map(String::as_str)));
-        format!("{records}, but searches by timestamp differ in {topics} (see the alarms)")
+        if !with_history.is_empty() {
+            exceptions.push(format!(
+                "the compacted history of {}, where an offset of the source repeats records on the target",
+                names(with_history)
+            ));
+        }
+        let mut summary = "identical on both clusters".to_owned();
+        if !exceptions.is_empty() {
+            summary = format!("identical, except in {}", exceptions.join(" and in "));
+        }
+        if !different_searches.is_empty() {
+            let topics = names(different_searches);
+            summary += &format!(", but searches by timestamp differ in {topics} (see the alarms)");
+        }
+        summary
     }
 
     fn filling_progress(&self) -> (FillingProgress, String) {
@@ -175,7 +196,16 @@ impl Link {
         let wait_ms = (report.waits_until_ms - self.env.now_ms()).max(0).unsigned_abs();
         remaining_ms = remaining_ms.saturating_add(wait_ms);
         summary.push_str(&format!(", about {} left", format_rounded(remaining_ms)));
-        if wait_ms > 0 {
+        if let Some((topic, wait)) = report.waits.first_key_value() {
+            summary = match wait {
+                Wait::Count => {
+                    format!("counting the records of the compacted topic {topic}, to fill the target")
+                }
+                Wait::LogCleaner => {
+                    format!("waiting for the target's log cleaner to remove the fillers of {topic}")
+                }
+            };
+        } else if wait_ms > 0 {
             summary.push_str("; waiting to see whether a group on the target subscribes by pattern");
         }
         (FillingProgress { filled, total, remaining_ms }, summary)

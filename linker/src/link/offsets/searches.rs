@@ -149,6 +149,7 @@ fn common_offsets(replicator: &Replicator) -> Option<Range<i64>> {
         return None;
     }
     let start = positions.source_log_start.max(positions.target_log_start).max(mapping.start().source);
+    let start = start.max(mapping.history_end().unwrap_or(0));
     let end = mapping.end().source.min(mapping.end().target);
     (start < end).then_some(start..end)
 }

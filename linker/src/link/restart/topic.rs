@@ -134,8 +134,8 @@ impl TopicSync {
             }
         };
         // The target's empty log will begin where the source's does, if it keeps the offsets.
-        let begins_at_source_start =
-            mirror.origin() == Side::Source && (mirror.features.keeps_offsets || mirror.identical_offsets);
+        let begins_at_source_start = mirror.origin() == Side::Source
+            && (mirror.features.keeps_offsets || mirror.keeps_offsets_of(name));
         let ids = incarnation(source.topic_id, target.topic_id);
         let (mut group_offsets, mut mappings) = (BTreeMap::new(), Vec::new());
         for id in partitions(name, &target) {
@@ -158,7 +158,7 @@ impl TopicSync {
             }
             let mut mapping = continued.unwrap_or_else(|| OffsetMapping::new(ids, start));
             let start = mapping.start();
-            if mirror.identical_offsets && !begins_at_source_start && start.source != start.target {
+            if mirror.keeps_offsets_of(name) && !begins_at_source_start && start.source != start.target {
                 mapping.set_alignment(Alignment::Translated);
             }
             mappings.push((id, mapping));

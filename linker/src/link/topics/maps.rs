@@ -139,6 +139,7 @@ impl TopicSync {
             // replicas.
             if side == Side::Target
                 && mapping.keeps_offsets()
+                && mapping.history_end().is_none()
                 && *start < mapping.start().target
                 && replicator.halted().is_none()
             {

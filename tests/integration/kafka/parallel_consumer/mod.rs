@@ -78,7 +78,7 @@ async fn a_parallel_consumer_that_retries_a_key_skips_no_record_and_its_redelive
     let service = serve(folder.path(), &source.bootstrap(), &target.bootstrap()).await;
     let plan = format!(
         "family: {FAMILY}\nsource: legacy\ntarget: towpath\ntopics: [{TOPIC}]\n\
-         groups: [{{ name: {GROUP}, pause_max: 60s }}]\n"
+         groups: [{{ name: {GROUP}, pause_max: 60s }}]\noffsets: translated\n"
     );
     assert_done(&service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
     assert_done(&service.diff(FAMILY, false, &request()).await.unwrap().ended().await);

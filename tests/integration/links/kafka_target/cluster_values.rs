@@ -20,7 +20,7 @@ use towpath_tests::wait;
 use towpath_wire::batch::{BatchBuilder, ControlKind};
 use towpath_wire::client::admin::{CommitAs, CommittedOffset, create_topic, offset_commit, offset_fetch_all};
 
-use super::identical::{self, IDENTICAL};
+use super::identical::{self, IDENTICAL, TRANSLATED};
 use super::transactions::{PRODUCER, append, commit_marker, five_records, with_chosen_offsets};
 use super::{
     Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request, serve, topic,
@@ -77,7 +77,7 @@ async fn with_two_transactions() -> Estate {
 async fn unknown_metadata_is_dropped_and_reported_if_only_the_following_offsets_differ() {
     let estate = with_two_transactions().await;
     commit(&estate.source, 2, FINISHED).await;
-    link(&estate, "").await;
+    link(&estate, TRANSLATED).await;
 
     let cutover = moved(&estate, MoveKind::Cutover).await;
     assert_eq!(metadata_at(&estate.target, 2).await, "");
@@ -98,7 +98,7 @@ async fn unknown_metadata_is_dropped_and_reported_if_only_the_following_offsets_
 async fn a_constant_shift_drops_absolute_offsets_and_keeps_the_stream_time() {
     let estate = identical::starting_at(20, &[]).await;
     commit(&estate.source, 22, "finished: 24, 25").await;
-    link(&estate, "").await;
+    link(&estate, TRANSLATED).await;
     assert_eq!(metadata_at(&estate.target, 2).await, "");
     moved(&estate, MoveKind::Cutover).await;
     assert_eq!(metadata_at(&estate.target, 2).await, "");
@@ -114,7 +114,7 @@ async fn a_constant_shift_drops_absolute_offsets_and_keeps_the_stream_time() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_metadata_moves_where_the_offsets_are_identical() {
     let plain = identical::starting_at(0, &[]).await;
-    for (estate, keys) in [(plain, ""), (with_two_transactions().await, IDENTICAL)] {
+    for (estate, keys) in [(plain, TRANSLATED), (with_two_transactions().await, IDENTICAL)] {
         commit(&estate.source, 2, FINISHED).await;
         link(&estate, keys).await;
         assert_eq!(metadata_at(&estate.target, 2).await, "", "a lost source may take listed records with it");
@@ -137,7 +137,7 @@ async fn unknown_metadata_is_dropped_while_it_may_list_records_of_an_open_transa
     plain.append(Env::real().now_ms(), None, Some(b"value"), &[]);
     append(&estate, plain).await;
     commit(&estate.source, 0, FINISHED).await;
-    link(&estate, "").await;
+    link(&estate, TRANSLATED).await;
     append(&estate, five_records(1, 0)).await;
     moved(&estate, MoveKind::Cutover).await;
     assert_eq!(metadata_at(&estate.target, 0).await, "");

@@ -34,6 +34,7 @@ use super::member::Member;
 use super::{Estate, FAMILY, GROUP, LIMIT, TOPIC, assert_done, assert_fails_with, partition, request, topic};
 
 pub(super) const IDENTICAL: &str = "offsets: identical";
+pub(super) const TRANSLATED: &str = "offsets: translated";
 /// The bundled broker reports its producer ID expiry as Kafka did before 3.4.
 const KEEPS_MARKERS: (&str, &str) = ("delete.retention.ms", "604800000");
 
@@ -88,10 +89,19 @@ pub(super) async fn compacted(offsets: &[i64]) -> Estate {
     estate
 }
 
+fn plan(keys: &str) -> String {
+    format!("family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n{keys}\n")
+}
+
+/// Why a plan with these further keys is not linked.
+pub(super) async fn rejection(estate: &Estate, keys: &str) -> String {
+    let linked = estate.service.link("plan.yaml", &plan(keys), &request()).await;
+    linked.map(drop).expect_err("the plan was linked").to_string()
+}
+
 /// Links a plan with these further keys, and returns the warnings.
-async fn link_as(estate: &Estate, keys: &str, request: &Request) -> String {
-    let plan = format!("family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n{keys}\n");
-    let linked = estate.service.link("plan.yaml", &plan, request).await.unwrap().ended().await;
+pub(super) async fn link_as(estate: &Estate, keys: &str, request: &Request) -> String {
+    let linked = estate.service.link("plan.yaml", &plan(keys), request).await.unwrap().ended().await;
     assert_done(&linked);
     let Some(Outcome::Link(outcome)) = linked.outcome else { panic!("{linked:#?}") };
     outcome.warnings.join("\n")
@@ -110,7 +120,7 @@ pub(super) async fn delete_before(cluster: &Cluster, offset: i64) {
         .unwrap();
 }
 
-async fn log(cluster: &Cluster) -> Range<i64> {
+pub(super) async fn log(cluster: &Cluster) -> Range<i64> {
     let offset = async |spec| list_offset(&cluster.client, &partition(), spec).await.unwrap().offset;
     offset(OffsetSpec::Earliest).await..offset(OffsetSpec::Latest).await
 }
@@ -141,7 +151,7 @@ pub(super) async fn transactions(cluster: &Cluster) {
     producer.commit().await.unwrap();
 }
 
-async fn status_when(estate: &Estate, is_reached: impl Fn(&FamilyStatus) -> bool) -> FamilyStatus {
+pub(super) async fn status_when(estate: &Estate, is_reached: impl Fn(&FamilyStatus) -> bool) -> FamilyStatus {
     let status = || status::family(&estate.service.family(FAMILY).unwrap());
     let reached = wait::until("the status", LIMIT, async || Ok(Some(status()).filter(&is_reached))).await;
     reached.unwrap_or_else(|_| panic!("{:#?}", status()))
@@ -151,7 +161,7 @@ pub(super) async fn alarm(estate: &Estate, part: &str) -> FamilyStatus {
     status_when(estate, |status| status.alarms.iter().any(|alarm| alarm.contains(part))).await
 }
 
-async fn both_end_at(estate: &Estate, end: i64) -> FamilyStatus {
+pub(super) async fn both_end_at(estate: &Estate, end: i64) -> FamilyStatus {
     status_when(estate, |status| {
         let partition = &status.topics[0].partitions[0];
         [partition.source_high_watermark, partition.target_log_end] == [end; 2] && partition.lag_ms == Some(0)
@@ -486,17 +496,15 @@ async fn the_filling_deletes_no_record_of_another_producer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plan_without_the_key_ends_the_filling_and_says_whom_different_offsets_hurt() {
+async fn a_change_to_translated_offsets_ends_the_filling_and_says_whom_different_offsets_hurt() {
     let estate = throttled().await;
-    let warnings = link(&estate, "").await;
-    assert!(warnings.contains("offsets will differ on the target in views"), "{warnings}");
+    link(&estate, TRANSLATED).await;
     estate.mirrored(Side::Source, 1_010).await;
     let offsets = status_when(&estate, |_| true).await.offsets.unwrap();
     assert!(offsets.state == OffsetsState::Different && offsets.summary.contains("Spark"), "{offsets:?}");
     assert_eq!(values(&estate.target, false).await.len(), 10);
     estate.assert_equal().await;
-    assert!(link(&estate, IDENTICAL).await.contains("the target has already used them"));
-    alarm(&estate, "within 1000 to 1009").await;
+    assert!(rejection(&estate, IDENTICAL).await.contains("the target has already used them"));
     estate.stop().await;
 }
 
@@ -561,39 +569,10 @@ async fn the_gaps_within_a_compacted_batch_are_padded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_heavily_compacted_topic_is_named_before_it_is_created_and_is_translated() {
-    let estate = compacted(&[5, 90_000, 180_000]).await;
-    let warnings = link_as(&estate, IDENTICAL, &Request { dry_run: true, ..request() }).await;
-    assert!(
-        warnings.contains("topic views cannot keep its offsets")
-            && warnings.contains("compaction has removed"),
-        "{warnings}"
-    );
-    assert!(estate.target.rules.lock().requested_topics.is_empty());
-    link(&estate, IDENTICAL).await;
-    estate.mirrored(Side::Source, 180_001).await;
-    assert_eq!(log(&estate.target).await, 0..3);
-    let status = status_when(&estate, |status| status.alarms.is_empty()).await;
-    assert_eq!(status.offsets.unwrap().different_topics, [TOPIC]);
-    estate.assert_equal().await;
-    estate.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_topic_whose_compaction_would_empty_the_markers_is_named_and_not_padded() {
-    let estate = Estate::start(&[("cleanup.policy", "compact"), ("delete.retention.ms", "3600000")]).await;
-    transactions(&estate.source).await;
-    assert!(link(&estate, IDENTICAL).await.contains("raise its delete.retention.ms"));
-    estate.mirrored(Side::Source, 45).await;
-    assert_eq!(log(&estate.target).await, 0..3);
-    estate.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn without_the_key_a_record_that_interrupted_the_filling_is_a_direct_write() {
+async fn with_translated_offsets_a_record_that_interrupted_the_filling_is_a_direct_write() {
     let estate = throttled().await;
     let offset = produce(&estate.target.client, &partition(), 1).await.unwrap();
-    link(&estate, "").await;
+    link(&estate, TRANSLATED).await;
     estate.mirrored(Side::Source, 1_010).await;
     assert_eq!(estate.replicator().mapping().unwrap().lock().strays(Side::Target), Some(offset..offset + 1));
     estate.stop().await;

@@ -11,7 +11,7 @@ use towpath_tests::workers::scale_to;
 use towpath_wire::batch::BatchBuilder;
 
 use super::direct_writes::files;
-use super::identical::{IDENTICAL, alarm, delete_before, link, values};
+use super::identical::{IDENTICAL, TRANSLATED, alarm, delete_before, link, values};
 use super::{Estate, FAMILY, LIMIT, assert_done, request};
 
 /// Each letter is the key of a record. The log cleaner removes the `late` records whose keys are in `newer`.
@@ -119,14 +119,14 @@ impl Case {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_mirror_copies_each_record_once() {
     for case in CASES {
-        case.run(linked("").await, Side::Source).await;
+        case.run(linked(TRANSLATED).await, Side::Source).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_copies_each_record_once() {
     for case in CASES {
-        let estate = linked("").await;
+        let estate = linked(TRANSLATED).await;
         scale_to(&estate.service, 1).await.unwrap();
         case.run(estate, Side::Source).await;
     }
@@ -135,7 +135,7 @@ async fn a_worker_copies_each_record_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_record_is_written_back_once() {
     for case in CASES {
-        let estate = linked("").await;
+        let estate = linked(TRANSLATED).await;
         assert_done(&estate.move_producers(MoveKind::Cutover).await);
         case.run(estate, Side::Target).await;
     }
@@ -143,7 +143,7 @@ async fn each_record_is_written_back_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_diff_accepts_that_the_target_compacts_ahead_of_the_write_back() {
-    let estate = linked("").await;
+    let estate = linked(TRANSLATED).await;
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     write(&estate.target, "abc", "old").await;
     estate.mirrored(Side::Target, 4).await;
@@ -161,7 +161,7 @@ async fn the_diff_accepts_that_the_target_compacts_ahead_of_the_write_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_direct_write_is_copied_once() {
     for case in CASES {
-        let estate = linked("").await;
+        let estate = linked(TRANSLATED).await;
         assert_done(&estate.move_producers(MoveKind::Cutover).await);
         case.run(estate, Side::Source).await;
     }
@@ -170,7 +170,7 @@ async fn each_direct_write_is_copied_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_service_copies_each_record_once() {
     for case in CASES {
-        let estate = linked("").await;
+        let estate = linked(TRANSLATED).await;
         case.delay(&estate, Side::Source, || estate.source.rules.lock().denies_fetches = true).await;
         let estate = estate.restarted().await;
         estate.source.rules.lock().denies_fetches = false;
@@ -201,7 +201,7 @@ enum Removed {
 async fn crash_during_copy(case: Case, removed: Removed, are_writes_saved: bool) -> Estate {
     let estate = Estate::start(&[]).await;
     write(&estate.source, "x", "first").await;
-    link(&estate, "").await;
+    link(&estate, TRANSLATED).await;
     estate.mirrored(Side::Source, 1).await;
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     let Estate { source, target, service, folder } = estate;
@@ -278,7 +278,7 @@ async fn an_unsaved_copy_that_no_batch_competes_with_raises_an_alarm() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_copy_of_compacted_direct_writes_raises_an_alarm() {
-    let estate = linked("").await;
+    let estate = linked(TRANSLATED).await;
     assert_done(&estate.move_producers(MoveKind::Cutover).await);
     let paused = estate.target.pause_requests(ApiKey::Produce);
     write(&estate.source, "a", "old").await;

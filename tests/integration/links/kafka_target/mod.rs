@@ -27,6 +27,7 @@ mod read_ahead;
 mod recent_changes;
 mod rest;
 mod rival_links;
+mod stored_offsets;
 mod throttles;
 mod topic_claims;
 mod topic_operators;

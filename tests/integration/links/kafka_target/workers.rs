@@ -6,7 +6,9 @@ use towpath_tests::mirroring::{ends, produce};
 use towpath_tests::workers::scale_to;
 
 use super::batches::compressible;
-use super::identical::{IDENTICAL, assert_identical, compacted, link, starting_at, transactions, values};
+use super::identical::{
+    IDENTICAL, TRANSLATED, assert_identical, compacted, link, starting_at, transactions, values,
+};
 use super::proof::differences_of_copy;
 use super::{Estate, FAMILY, TOPIC, assert_done, partition, request};
 use crate::workers::{
@@ -41,7 +43,7 @@ async fn workers_copy_only_committed_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_close_compacted_gaps_unless_offsets_must_be_identical() {
-    for (keys, offsets) in [("", [0, 1, 2, 3]), (IDENTICAL, [0, 3, 4, 9])] {
+    for (keys, offsets) in [(TRANSLATED, [0, 1, 2, 3]), (IDENTICAL, [0, 3, 4, 9])] {
         let estate = with_workers(compacted(&[0, 3, 4, 9]).await).await;
         link(&estate, keys).await;
         assert_mirrored_by_workers(&estate, 4).await;

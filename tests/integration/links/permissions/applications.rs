@@ -24,10 +24,13 @@ use towpath_plans::Side;
 use towpath_plans::migration::Until;
 use towpath_tests::daemon::{Daemon, get};
 use towpath_tests::estate::cluster::hide_private_apis;
+use towpath_tests::estate::commit_offset;
 use towpath_tests::mirroring::produce;
 use towpath_tests::prerequisites::report_skipped;
 use towpath_tests::wait;
-use towpath_wire::client::admin::{NewPassword, NewTopic, create_topic, set_scram_passwords};
+use towpath_wire::client::admin::{
+    NewPassword, NewTopic, create_topic, delete_groups, delete_records, set_scram_passwords,
+};
 use towpath_wire::scram::Hash;
 
 use super::borrowed::WORKER_ACLS;
@@ -178,6 +181,32 @@ async fn the_discovered_setup_for_a_kafka_target_needs_only_the_passwords() {
 
     std::fs::write(setup.join("users.yaml"), format!("ranker: {PASSWORD}\nshop: {PASSWORD}\n")).unwrap();
     await_next_step(&service, &[ADMITTED]).await;
+    service.close().await;
+    clusters.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consumers_may_read_a_topic_only_after_its_filling() {
+    let clusters = Clusters::start().await;
+    delete_records(&clusters.source.admin, &[(partition(), 5)]).await.unwrap();
+    let (service, plan) = clusters.serve().await;
+    // The filling waits for this group.
+    create_topic(&clusters.target.admin, NewTopic::new(TOPIC, 1)).await.unwrap();
+    commit_offset(&clusters.target.admin, "audit", TOPIC, 0).await;
+    link(&service, &plan).await;
+    let running = service.family("views").unwrap();
+    let may_use_topic = async |principal: &str| {
+        let acls = list_acls(&running.link.target, Side::Target).await.unwrap().unwrap();
+        acls.iter().any(|acl| acl.principal == principal && acl.name == TOPIC)
+    };
+    await_next_step(&service, &["could receive filler records: audit"]).await;
+    running.access.as_ref().unwrap().sync().await;
+    assert!(may_use_topic("User:shop").await);
+    assert!(!may_use_topic("User:ranker").await);
+
+    delete_groups(&clusters.target.admin, &["audit"]).await.unwrap();
+    let is_granted = async || Ok(may_use_topic("User:ranker").await.then_some(()));
+    wait::until("the permission to read", LIMIT, is_granted).await.unwrap();
     service.close().await;
     clusters.stop().await;
 }

@@ -93,12 +93,12 @@ async fn omitted_records_block_only_their_readers_onto_the_bundled_broker() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn omitted_records_block_only_their_readers_onto_kafka() {
-    migrate(Target::Kafka, "", 0).await;
+    migrate(Target::Kafka, "offsets: translated", 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn identical_offsets_fill_the_target_up_to_the_start() {
-    migrate(Target::Kafka, "offsets: identical", 30).await;
+    migrate(Target::Kafka, "", 30).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,9 +17,9 @@ pub enum Alignment {
     Filling { since_ms: i64 },
     /// Each record waits until the gap before it is padded.
     Identical,
-    /// The topic cannot be padded, or belongs to Kafka Streams.
+    /// The partition cannot keep its offsets.
     Translated,
-    /// The key was removed from the plan.
+    /// The plan does not ask for identical offsets in this topic.
     Abandoned,
 }
 
@@ -69,6 +69,31 @@ impl OffsetMapping {
         self.revision += 1;
     }
 
+    /// A compacted history has too many gaps to pad. The target is instead filled by the sum of those gaps, and
+    /// gets the history without them, so that the ends line up. A record before this offset therefore has a
+    /// higher offset on the target, and later records keep their offsets.
+    pub fn history_end(&self) -> Option<i64> {
+        self.notes.history_end
+    }
+
+    /// The target was filled up to this offset, for a compacted history.
+    pub fn begin_history(&mut self, target_offset: i64) {
+        self.notes.history_end = Some(target_offset);
+        self.revision += 1;
+    }
+
+    /// The offset that `side` will assign to the next record that is sent.
+    pub fn next_assigned(&self, side: Side) -> i64 {
+        self.padded_end(side) + self.flight.records
+    }
+
+    /// Whether the other side is so far ahead that no gap within these offsets of `origin` needs padding.
+    pub fn absorbs_gaps(&self, origin: Side, offsets: &Range<i64>) -> bool {
+        let lead = self.end()[origin.other()] - self.end()[origin];
+        let length = offsets.end - offsets.start;
+        lead >= length && lead >= length + self.known_gaps(origin)
+    }
+
     /// Whether this process has ended the filling.
     pub fn was_filled(&self) -> bool {
         self.was_filled
@@ -81,7 +106,12 @@ impl OffsetMapping {
 
     /// The same records are at these offsets of the two sides.
     pub(super) fn note_offsets(&mut self, offsets: &Both<Range<i64>>) {
-        if self.keeps_offsets() && offsets.source != offsets.target {
+        if let Some(history_end) = &mut self.notes.history_end
+            && offsets.source.start < offsets.target.start
+            && offsets.target.start <= *history_end
+        {
+            *history_end = offsets.target.end.max(*history_end);
+        } else if self.keeps_offsets() && offsets.source != offsets.target {
             let parted = self.notes.parted.get_or_insert_default();
             parted.source = hull(&parted.source, &offsets.source);
             parted.target = hull(&parted.target, &offsets.target);
@@ -97,6 +127,7 @@ impl OffsetMapping {
         };
         let parted = self.parted().map(|parted| hull(&parted.source, &parted.target));
         self.keeps_offsets()
+            && self.history_end().is_none_or(|end| offset >= end)
             && is_settled(Side::Source)
             && is_settled(Side::Target)
             && parted.is_none_or(|parted| offset <= parted.start || offset >= parted.end)
@@ -111,7 +142,7 @@ impl OffsetMapping {
             }
         }
         if self.keeps_offsets() {
-            return self.parted().is_none_or(is_before);
+            return self.history_end().is_none_or(|end| offset >= end) && self.parted().is_none_or(is_before);
         }
         let latest_runs = self.map.runs().iter().rev().map(offsets_of);
         self.end().source == self.end().target
@@ -120,9 +151,24 @@ impl OffsetMapping {
             && latest_runs.take_while(|run| !is_before(run)).all(|run| run.source == run.target)
     }
 
-    /// Whether each record for `side` waits for the padding before it.
+    /// Whether each record for `side` waits for the padding before it. A long gap does not end identical offsets.
+    /// But where they differ already, or a filling has ended early, records do not wait for hours.
     pub fn pads_every_gap(&self, side: Side) -> bool {
-        self.keeps_offsets() && self.next_to_mirror(side.other()) - self.end()[side] <= PADDING_MAX
+        let is_intact = self.parted().is_none() && self.start().source <= self.start().target;
+        let gap = self.next_to_mirror(side.other()) - self.end()[side];
+        self.keeps_offsets() && (is_intact || gap <= PADDING_MAX)
+    }
+
+    /// The padding that `side` needs for all gaps that the mirror has fetched.
+    pub fn padding_ahead(&self, side: Side) -> i64 {
+        if !self.pads_every_gap(side) {
+            return 0;
+        }
+        (self.end()[side.other()] + self.known_gaps(side.other()) - self.padded_end(side)).max(0)
+    }
+
+    fn known_gaps(&self, origin: Side) -> i64 {
+        self.notes.sides[origin].skipped.iter().map(|gap| gap.end - gap.start).sum()
     }
 
     /// Whether copies of direct writes will take offsets after the map's end on `side`. Until then, the size

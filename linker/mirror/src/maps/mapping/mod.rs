@@ -107,6 +107,9 @@ pub(super) struct Notes {
     parted: Option<Both<Range<i64>>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     remaining_fillers: Option<Range<i64>>,
+    /// See [`OffsetMapping::history_end`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    history_end: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -193,6 +193,13 @@ impl QueuedRecords {
         }
     }
 
+    fn count(&self) -> i64 {
+        match self {
+            QueuedRecords::InService(outgoing) => outgoing.records(),
+            QueuedRecords::InWorker(_, run) => run.offsets.end - run.offsets.start,
+        }
+    }
+
     fn size_bytes(&self) -> usize {
         match self {
             QueuedRecords::InService(outgoing) => outgoing.batch.size_bytes(),
@@ -758,6 +765,8 @@ impl PartitionQueue {
         let is_unconfirmed = mirror.maps.is_owner_unconfirmed();
         let now = mirror.env.elapsed();
         let mut previous_end = None;
+        let mut assigned = mapping.next_assigned(side);
+        assigned += self.waiting.range(..from).map(|earlier| earlier.records.count()).sum::<i64>();
         self.waiting.range(from..).take(self.merged_batches_max).take_while(move |next| {
             let offsets = next.records.offsets();
             let gap = previous_end.replace(offsets.end).unwrap_or(offsets.start)..offsets.start;
@@ -765,9 +774,11 @@ impl PartitionQueue {
             // After a change of the leader or the worker, another writer can have the records in between.
             let is_next =
                 is_adjacent || (!gap.is_empty() && mapping.first_unmirrored(side.other(), gap).is_none());
+            let is_absorbed = mapping.keeps_offsets() && assigned >= offsets.start;
+            assigned += next.records.count();
             (mapping.is_saved(next.write_ahead) || Safeguard::MapSavedFirst.is_off())
                 && is_next
-                && (is_adjacent || !stops_at_gaps)
+                && (is_adjacent || is_absorbed || !stops_at_gaps)
                 && (!is_unconfirmed || now >= next.queued_at + OUTAGE_DELAY)
         })
     }
@@ -804,8 +815,9 @@ impl PartitionQueue {
             return false;
         }
         let awaits_padding = if pads_every_gap(mirror, side, mapping) {
+            let is_absorbed = mapping.keeps_offsets() && mapping.next_assigned(side) >= next_offset;
             mapping.padding_due(side) > 0
-                || !flight.is_continued_by(next_offset)
+                || !(is_absorbed || flight.is_continued_by(next_offset))
                 || (is_new && mapping.keeps_offsets() && mapping.awaits_copies(side))
         } else {
             // A round can begin once the records in flight are acknowledged.
