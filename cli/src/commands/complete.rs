@@ -103,7 +103,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     let shared: BTreeSet<String> =
         known.families.into_iter().filter(|it| !it.uses.is_empty()).map(|it| it.family).collect();
     selected.sort_by_key(|family| !shared.contains(family));
-    // `--when-ready` also stops at a family with an armed move, which a dry run does not show.
+    // `--when-ready` also stops at a family with an armed cutover, which a dry run does not show.
     let has_batches = selected.len() > PlanSet::FEW && body.when_ready_ms.is_none();
     let batch_max = if has_batches { PlanSet::BATCH_MAX } else { 1 };
     let mut batch_size = 1;

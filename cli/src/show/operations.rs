@@ -35,6 +35,7 @@ pub fn table_of(operations: &[ReceivedOperation], all: bool, colours: bool) -> S
             OperationState::Ended if view.request.dry_run => {
                 format!("{} (dry run)", outcome::ended(&view.verb, view.exit_code))
             }
+            OperationState::Ended if view.had_nothing_to_do => "nothing to do".to_owned(),
             OperationState::Ended => outcome::ended(&view.verb, view.exit_code).to_owned(),
         };
         // Without tokens, the service marks each name as unauthenticated.

@@ -186,6 +186,9 @@ pub struct OperationView<O = Outcome> {
     /// Whether an abort was requested before the operation ended; absent if not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_aborted: bool,
+    /// Whether the command succeeded without a change, because everything was already as requested; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_nothing_to_do: bool,
     /// The progress of the current step.
     #[schema(required)]
     pub progress: Option<Progress>,

@@ -126,6 +126,8 @@ pub struct OperationSummary {
     /// `None` while the operation runs, and if its service stopped before the end was saved.
     pub ended_ms: Option<i64>,
     pub exit_code: Option<u8>,
+    #[serde(default)]
+    pub had_nothing_to_do: bool,
 }
 
 /// The time in which a move has kept a group from consuming, on the service's monotonic clock.
@@ -168,6 +170,12 @@ impl Operation {
         });
     }
 
+    /// Reports that the command changes nothing, if its outcome will not show that.
+    pub fn nothing_to_do(&self, why: &str) {
+        self.step(None, format!("nothing to do: {why}"));
+        self.view.send_modify(|view| view.had_nothing_to_do = true);
+    }
+
     pub fn progress(&self, progress: Option<Progress>) {
         self.view.send_modify(|view| view.progress = progress);
     }
@@ -188,6 +196,7 @@ impl Operation {
             started_ms: view.started_ms,
             ended_ms: view.ended_ms,
             exit_code: view.exit_code,
+            had_nothing_to_do: view.had_nothing_to_do,
         }
     }
 
@@ -226,6 +235,8 @@ impl Operation {
                     view.overrides.push(offered);
                 }
             }
+            view.had_nothing_to_do |= ending.exit_code == exit::DONE
+                && ending.outcome.as_ref().is_some_and(Outcome::has_nothing_to_do);
             view.outcome = ending.outcome;
             view.progress = None;
             true
@@ -342,6 +353,7 @@ impl Operations {
             steps: Vec::new(),
             steps_dropped: 0,
             is_aborted: false,
+            had_nothing_to_do: false,
             progress: None,
             exit_code: None,
             problem: None,

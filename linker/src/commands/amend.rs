@@ -40,7 +40,7 @@ impl Service {
         let outcome = LinkStateOutcome { family: plan.family.clone(), link: record.link, groups: None };
         let done = CommandResult::done(Outcome::LinkState(outcome));
         if plan.hash() == record.linked.plan.hash() {
-            operation.step(None, "nothing to do: the family is already completed with this plan");
+            operation.nothing_to_do("the family is already completed with this plan");
             return Ok(done);
         }
         if request.dry_run {

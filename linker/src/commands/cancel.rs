@@ -164,7 +164,7 @@ impl Cancel<'_> {
 
     pub fn cancelled_already(&self) -> Result<CommandResult, LinkerError> {
         let Self { service, family, operation, .. } = *self;
-        operation.step(None, "nothing to do: the family is already cancelled");
+        operation.nothing_to_do("the family is already cancelled");
         let link = service.record_of(family)?.link;
         Ok(CommandResult::done(Outcome::LinkState(LinkStateOutcome {
             family: family.to_owned(),

@@ -253,6 +253,7 @@ impl Service {
                 return None;
             }
             let operation = self.operations.begin(OperationKind::FenceRelease, family, request);
+            operation.nothing_to_do("there is no fence on the source");
             operation.end(CommandResult::done(Outcome::FenceRelease(FenceReleaseOutcome {
                 family: family.to_owned(),
                 group: group.unwrap_or_default().to_owned(),
@@ -283,7 +284,7 @@ impl Service {
         self.journal.check_ownership()?;
         if self.record_of(family).is_ok_and(|record| record.link.state == LinkState::Completed) {
             let operation = self.operations.begin(OperationKind::Complete, family, request);
-            operation.step(None, "nothing to do: the family is already completed");
+            operation.nothing_to_do("the family is already completed");
             operation.end(CommandResult::done(completed_outcome(self, family)?));
             return Ok(operation);
         }

@@ -29,7 +29,7 @@ impl Running {
     }
 
     pub(super) fn nothing_to_do(&self, why: &str, operation: &Operation) -> CommandResult {
-        operation.step(None, format!("nothing to do: {why}"));
+        operation.nothing_to_do(why);
         link_state_result(self)
     }
 

@@ -38,7 +38,7 @@ use towpath_linker_base::state::journal::Journal;
 use towpath_linker_base::state::{Armed, Entry, Migration};
 use towpath_plans::evidence::{Actor, Body};
 use towpath_plans::migration::Until;
-use towpath_plans::transition::MoveKind;
+use towpath_plans::transition::{GroupState, MoveKind};
 
 use self::follow::Claims;
 use self::groups::{ArmedGroups, TURNS};
@@ -106,7 +106,7 @@ impl Migrations {
     /// Arms a move. If the same move is armed already, returns its operation.
     ///
     /// # Errors
-    /// Another move is armed for one of the groups, or the store fails.
+    /// Another move is armed for one of the groups, nothing is left to roll back, or the store fails.
     pub(crate) async fn arm(
         self: &Arc<Self>,
         running: &Running,
@@ -117,16 +117,35 @@ impl Migrations {
     ) -> Result<Arc<Operation>, LinkerError> {
         let (link, plan) = (&running.link, &running.link.plan);
         let guard = self.locks.acquire(&plan.family).await;
+        // `complete` or `cancel` may have had the lock.
+        let record = self.families.record_of(&plan.family)?;
+        if record.is_over() {
+            return Err(LinkerError::refused(
+                format!("family {} is no longer linked", plan.family),
+                format!("check `towpath status {}`", plan.family),
+            ));
+        }
         let groups = plan.groups.iter().filter(|group| match &scope {
             Scope::Family => true,
             Scope::Group(name) => group.name == *name,
             Scope::Producers => plan.is_written_by(group),
         });
+        let mut pending = BTreeSet::from_iter(groups.map(|group| group.name.clone()));
+        if verb == MoveKind::Rollback {
+            let is_completed = |name: &String| record.group(name).state == GroupState::Completed;
+            if scope != Scope::Producers && !pending.is_empty() && pending.iter().all(is_completed) {
+                return Err(LinkerError::refused(
+                    format!("a completed group cannot be rolled back: {}", listed(&pending)),
+                    format!("check `towpath status {}`", plan.family),
+                ));
+            }
+            pending.retain(|name| !is_completed(name));
+        }
         let mut armed = Armed {
             id: self.operations.new_id(&verb.into()),
             family: plan.family.clone(),
             verb,
-            pending: groups.map(|group| group.name.clone()).collect(),
+            pending,
             scope,
             request: request.clone(),
             accept_direct: direct.accept,

@@ -128,7 +128,7 @@ impl Supervisor {
         let family = linked.plan.family.clone();
         let _guard = self.locks.acquire(&family).await;
         if !self.replace_plan(linked, request, operation).await? {
-            operation.step(None, "this plan is already linked");
+            operation.nothing_to_do("this plan is already linked");
             return Ok(CommandResult::done(()));
         }
         // The plan is journaled, so the start is now retried until the family runs or is cancelled.

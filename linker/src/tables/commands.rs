@@ -199,7 +199,7 @@ impl Execution {
 
     async fn move_to(&self, to: String) -> Result<CommandResult> {
         match self.table.move_to(&to, &self.request).await {
-            Ok(None) => self.done(format!("nothing to do: the table already reads {to}")),
+            Ok(None) => self.nothing_to_do(&format!("the table already reads {to}")),
             Ok(Some(moved)) if self.request.dry_run => Ok(dry(&format!("would move {moved}"))),
             Ok(Some(moved)) => {
                 let outcome = self.outcome(format!("moved {moved}"))?;
@@ -306,7 +306,7 @@ impl Execution {
         let table = &*self.table;
         let mut turn = table.turn().await;
         let Ok(record) = table.unless_removed() else {
-            return self.done("nothing to do: the table is already removed");
+            return self.nothing_to_do("the table is already removed");
         };
         if !record.erasures.pending.is_empty() && !self.request.allows(Risk::Unerased) {
             let pending = Error::rejected(
@@ -338,6 +338,11 @@ impl Execution {
 
     fn done(&self, summary: impl Into<String>) -> Result<CommandResult> {
         Ok(concluded(self.outcome(summary)?, Verdict::Pass, &[]))
+    }
+
+    fn nothing_to_do(&self, why: &str) -> Result<CommandResult> {
+        self.operation.nothing_to_do(why);
+        self.done(format!("nothing to do: {why}"))
     }
 
     fn stopped(&self, exit_code: u8, summary: &str, error: Error) -> Result<CommandResult> {

@@ -11,6 +11,7 @@ mod administrator;
 mod advice;
 mod agenda;
 mod alarm_watch;
+mod armed_rollback;
 mod assignor;
 mod cases;
 mod checker;

@@ -71,6 +71,9 @@ pub async fn run() {
     if crate::failover::is_selected() {
         return Box::pin(crate::failover::run(&mut operator)).await;
     }
+    if is_named(&crate::armed_rollback::ArmedRollback) {
+        return Box::pin(crate::armed_rollback::run(&mut operator)).await;
+    }
     if is_named(&crate::only_copy::FreedSource) {
         return Box::pin(crate::only_copy::run(&mut operator)).await;
     }

@@ -58,6 +58,9 @@ fn result(visit: &Visit, attempt: &Attempt) -> Cell {
     };
     let cell = match view.exit_code {
         None => Cell::badge(Tone::Active, "in progress"),
+        Some(exit::DONE) if view.had_nothing_to_do && !view.request.dry_run => {
+            Cell::badge(Tone::Plain, "nothing to do")
+        }
         Some(exit::DONE) => Cell::badge(Tone::Good, if view.request.dry_run { "passed" } else { "done" }),
         Some(_) => Cell::badge(Tone::Bad, if view.request.dry_run { "blocked" } else { "failed" }),
     };

@@ -80,6 +80,7 @@ pub fn result(visit: &Visit, operation: &OperationSummary) -> Cell {
         None if visit.service().operations().get(&operation.id).is_some() => (Tone::Active, "in progress"),
         None => (Tone::Caution, "interrupted"),
         Some(exit::DONE) if operation.request.dry_run => (Tone::Plain, "passed"),
+        Some(exit::DONE) if operation.had_nothing_to_do => (Tone::Plain, "nothing to do"),
         Some(exit::DONE) => (Tone::Good, "done"),
         Some(exit::GATE_FAILED) => (Tone::Bad, "blocked"),
         Some(exit::FAILED) if operation.request.dry_run => (Tone::Bad, "blocked"),

@@ -68,6 +68,44 @@ pub enum Outcome {
     DryRun(DryRunOutcome),
 }
 
+impl Outcome {
+    /// Whether the result of a successful move or completion shows that everything was already in place.
+    pub fn has_nothing_to_do(&self) -> bool {
+        let are_skipped = |moves: &[Option<GroupOutcome>]| {
+            moves.iter().flatten().all(|group| group.result() == Some(MoveResult::NothingToDo))
+        };
+        match self {
+            Outcome::Failover(failover) => failover.is_repeated,
+            Outcome::TargetLost(lost) => {
+                !lost.dry_run
+                    && lost.unwritten.is_none()
+                    && !lost.moves.iter().any(TargetLostGroup::has_moved)
+            }
+            Outcome::Producers(moved) => {
+                moved.producers.as_ref().is_some_and(|report| report.result == MoveResult::NothingToDo)
+                    && are_skipped(moved.moves.as_deref().unwrap_or_default())
+            }
+            Outcome::Moves(moved) => are_skipped(&moved.moves),
+            Outcome::GroupsCompleted(completed) => {
+                completed.groups.iter().flatten().all(|group| group.result == CompletionResult::NothingToDo)
+            }
+            Outcome::Connectors(moved) => {
+                moved.connectors.iter().all(|it| it.result == MoveResult::NothingToDo)
+            }
+            Outcome::FamilyCompleted(_)
+            | Outcome::Link(_)
+            | Outcome::LinkState(_)
+            | Outcome::Diff(_)
+            | Outcome::StraysCopy(_)
+            | Outcome::FenceRelease(_)
+            | Outcome::Measured(_)
+            | Outcome::Migration(_)
+            | Outcome::Table(_)
+            | Outcome::DryRun(_) => false,
+        }
+    }
+}
+
 impl<'de> Deserialize<'de> for Outcome {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Outcome, D::Error> {
         match Value::deserialize(deserializer)? {

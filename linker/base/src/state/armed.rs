@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use towpath_api::{ArmedSeen, Request};
+use towpath_plans::evidence::Actor;
 use towpath_plans::transition::{GroupMove, GroupState, MoveKind, ProducersMove, ProducersState};
 use towpath_plans::{OperationKind, Plan};
 
-use super::Migration;
+use super::{Migration, Recorded};
+use crate::error::LinkerError;
 use crate::operation::Scope;
 
 /// An armed move. Replaying the groups' own entries updates it, so no crash can make it move a group twice.
@@ -78,11 +80,15 @@ impl Armed {
     pub fn observe(&mut self, record: &GroupMove) {
         let group = &record.group;
         let has_arrived = match self.verb {
-            MoveKind::Cutover => record.is_moved(None),
+            MoveKind::Cutover => record.is_moved(None) || record.state == GroupState::Completed,
             MoveKind::Rollback => matches!(record.state, GroupState::OnSource | GroupState::SourceOnly),
         };
-        if has_arrived || record.state == GroupState::Completed {
+        if has_arrived {
             self.arrived.extend(self.pending.take(group));
+        } else if record.state == GroupState::Completed {
+            if self.pending.contains(group) {
+                self.overruled = Some(format!("group {group} was completed"));
+            }
         } else if record.state == GroupState::SourceOnly {
             self.overruled = Some(format!("group {group} was rolled back with --target-lost"));
         } else if self.migration.is_some() {
@@ -94,5 +100,34 @@ impl Armed {
         {
             self.overruled = Some(format!("group {group} was moved in the other direction"));
         }
+    }
+}
+
+impl Recorded {
+    /// A completion cannot be undone, so it never overrules the person who has armed a rollback.
+    ///
+    /// # Errors
+    /// A rollback is armed in the family, or in a family whose groups consume its topics.
+    pub fn check_no_rollback_armed(&self, family: &str) -> Result<(), LinkerError> {
+        let Some(own) = self.families.get(family) else { return Ok(()) };
+        let dependents =
+            self.possible_readers(&own.linked.plan).map(|record| &record.linked).filter(|other| {
+                let is_carried =
+                    |topic: &String| own.carries(topic, &other.source_cluster_id, &other.target_cluster_id);
+                other.plan.family == family || other.plan.uses.iter().any(is_carried)
+            });
+        let mut armed = dependents.flat_map(|linked| self.armed_in(&linked.plan.family));
+        let Some(rollback) = armed.find(|it| it.verb == MoveKind::Rollback && it.overruled.is_none()) else {
+            return Ok(());
+        };
+        let actor = Actor::display_name(&rollback.request.actor.name);
+        let mut problem = format!("{actor} has armed a rollback of {}", rollback.family);
+        if !rollback.request.reason.is_empty() {
+            problem += &format!(" with the reason {:?}", rollback.request.reason);
+        }
+        Err(LinkerError::refused(
+            problem,
+            format!("ask {actor}; if the rollback is no longer needed, run `towpath abort {}`", rollback.id),
+        ))
     }
 }

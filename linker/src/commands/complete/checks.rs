@@ -70,6 +70,7 @@ impl Checks<'_> {
             self.groups(),
             self.unplanned(),
         );
+        found.add(self.no_rollback_armed());
         found.add(self.all_groups_moved());
         found.add(self.running.connectors.check_all_moved());
         found.add(Box::pin(self.running.check_name_switched()).await);
@@ -86,7 +87,12 @@ impl Checks<'_> {
         found.add(direct);
         found.notes.extend(self.running.producers.key_order().iter().map(|topic| topic.summary()));
         for ending in groups {
-            found.obstacles.extend(ending.problem);
+            // An armed rollback blocks the family and each of its groups.
+            if let Some(problem) = ending.problem
+                && !found.obstacles.contains(&problem)
+            {
+                found.obstacles.push(problem);
+            }
             found.overrides.extend(ending.overrides);
             found.groups.push(ending.outcome);
         }
@@ -151,6 +157,11 @@ impl Checks<'_> {
             found.notes.extend(tables.notes.into_iter().filter(|_| self.request.dry_run));
         }
         found
+    }
+
+    pub fn no_rollback_armed(&self) -> Result<(), LinkerError> {
+        let link = &self.running.link;
+        link.journal.with(|recorded| recorded.check_no_rollback_armed(link.family()))
     }
 
     /// Every group that reads the family's topics must be on the target, whichever plan names it.

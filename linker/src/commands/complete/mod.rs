@@ -115,7 +115,8 @@ impl Completion<'_> {
         let periods = Box::pin(running.producers.quiet_periods()).await;
         // These guards block new commands, which would otherwise be cut off when the family stops.
         let (_groups, _producers) = (running.hold()?, running.producers.hold()?);
-        // A rollback may have run during the comparison.
+        // A rollback may have run during the comparison, or another family may have armed one.
+        checks.no_rollback_armed()?;
         checks.all_groups_moved()?;
         running.producers.check_moved()?;
         // The watch must know every producer ID of the write-back. A request that hangs has its ID already.

@@ -200,6 +200,7 @@ impl SourceLost<'_> {
                 ),
             ));
         }
+        service.journal.with(|recorded| recorded.check_no_rollback_armed(&plan.family))?;
         let unmoved = unmoved(record);
         if !unmoved.is_empty() && !request.allows(Risk::Unmoved) {
             return Err(LinkerError::overridable(

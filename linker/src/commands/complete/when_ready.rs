@@ -86,8 +86,7 @@ impl Completion<'_> {
         }
     }
 
-    /// An armed rollback contradicts the completion, and an armed cutover may still be recording its last
-    /// move.
+    /// An armed cutover may still be recording its last move.
     fn armed_obstacle(&self, family: &str) -> Option<Problem> {
         let id =
             self.service.journal.with(|recorded| recorded.armed_in(family).next().map(|it| it.id.clone()))?;

@@ -53,6 +53,10 @@ impl LinkedGroup {
         }
         run.step(format!("protection against members rejoining on the source: {stop}"));
         self.ensure_own_fence(run).await?;
+        // The checks may have waited for seconds.
+        if let Err(error) = self.check_no_rollback_armed() {
+            return Ok(CommandResult::blocked(&error));
+        }
         // Read the record again, because a restored fence has a new membership.
         let record = self.record();
         let next = transition(&record, &event, self.link.env.now_ms())
@@ -66,6 +70,7 @@ impl LinkedGroup {
     /// Checks that the group can be completed. Returns a description of what keeps it off the source.
     async fn check_completion(&self, event: &Event, request: &Request) -> Result<String, LinkerError> {
         self.link.halt.check_not_halted()?;
+        self.check_no_rollback_armed()?;
         let (record, group) = (self.record(), &self.group.name);
         transition(&record, event, self.link.env.now_ms()).map_err(|refused| {
             let problem = format!("group {group} is {}: complete is rejected", refused.state);
@@ -86,6 +91,10 @@ impl LinkedGroup {
             self.check_none_held_on_source(&record, fix).await?;
         }
         Ok(stopped.map_or_else(|| "the service keeps the group stopped".to_owned(), |stopped| stopped.how))
+    }
+
+    fn check_no_rollback_armed(&self) -> Result<(), LinkerError> {
+        self.link.journal.with(|recorded| recorded.check_no_rollback_armed(self.link.family()))
     }
 
     /// Fails if consumers are held on the source. Whenever the service stops for longer than the fence's session, they would consume in parallel with those on the target.
