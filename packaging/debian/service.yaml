@@ -5,3 +5,4 @@ clusters:
   towpath: { bootstrap: "127.0.0.1:9092" }
 store: "file:///var/lib/towpath/store"      # the broker's store, which also holds the journal and the evidence
 data: "/var/lib/towpath/linker"             # local cache, and the key that signs the evidence
+# Without `tokens`, the service accepts only root and the user towpath: run `sudo towpath status`.

@@ -1,7 +1,6 @@
 # Azure Kubernetes Service with Workload Identity. docs/guides/deploying.md#eks-aks-and-gke has the permissions.
 image: registry.example.com/towpath:1
 secret: towpath
-tlsSecret: towpath-tls
 sources:
   legacy: { bootstrap: "kafka-1:9092,kafka-2:9092" }
 store: az://estate/towpath

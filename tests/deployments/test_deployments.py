@@ -53,6 +53,11 @@ class Rendering(unittest.TestCase):
         self.assertIn("fsGroup: 10001", output(*render))
         self.assertNotIn("fsGroup", output(*render, "--api-versions=security.openshift.io/v1"))
 
+    def test_the_chart_encrypts_by_default(self) -> None:
+        text = output("helm", "template", "t", *HELM)
+        self.assertNotIn("PLAINTEXT", text)
+        self.assertIn("http_tls", text)
+
     def test_argo_cd_does_not_wait_for_a_standby(self) -> None:
         render = ["helm", "template", "t", *HELM]
         self.assertIn("ignore-healthcheck", output(*render))
@@ -179,7 +184,7 @@ class Deployments(unittest.TestCase):
         self.until("the standby takes over", active)
 
     def test_the_chart_starts_a_cluster_and_a_standby(self) -> None:
-        self.check(pods("brokers.replicas=3"), dict.fromkeys([1, 2, 3]), "SASL_PLAINTEXT")
+        self.check(pods("brokers.replicas=3,tlsSecret="), dict.fromkeys([1, 2, 3]), "SASL_PLAINTEXT")
 
     def test_the_chart_starts_with_tls_zones_a_wal_store_and_overrides(self) -> None:
         new = ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes"]
@@ -208,11 +213,11 @@ class Deployments(unittest.TestCase):
 
     def test_the_chart_rejects_unsafe_values(self) -> None:
         fixes = {
-            "external.host=kafka": "set tlsSecret",
+            "external.host=kafka,tlsSecret=": "set tlsSecret",
             "external.host=kafka,tlsSecret=tls": "put {id} in external.host",
             "external.host=kafka,tlsSecret=tls,external.type=Ingress": "set it to LoadBalancer or NodePort",
             "external.host=kafka,tlsSecret=tls,external.type=NodePort": "set external.port",
-            "linker.workers.replicas=1,linker.workers.secret=w": "set tlsSecret",
+            "linker.workers.replicas=1,linker.workers.secret=w,tlsSecret=": "set tlsSecret",
             "linker.workers.replicas=1,tlsSecret=tls": "set linker.workers.secret",
             "linker.workers.replicas=1,tlsSecret=tls,linker.workers.secret=s": "set linker.workers.secret",
             "backup.to=/backups": "set backup.to",

@@ -254,18 +254,10 @@ impl Setup<'_> {
     fn configure_service(&self, draft: &mut Draft, target: &str) -> Result<()> {
         let source = cluster_entry(&self.inventory.cluster, self.login, self.properties)?;
         let (source_connect, target_connect) = self.connect_clusters(draft);
-        let uses_login =
-            self.has_login() || self.existing.is_some_and(|target| target.login.security.has_login());
-        let access = if uses_login {
-            "# The service has your logins, so it rejects other users of this machine. To admit them, add `tokens`.\n\
-             owner_only: true\n"
-        } else {
-            ""
-        };
         let text = format!(
             "# The linking service on this machine. For other machines, see docs/guides/deploying.md.\n\
              clusters:\n{source}{source_connect}{target}{target_connect}{}\
-             http: 127.0.0.1:8088\n{access}discovery: {{ clusters: [{}] }}\n",
+             http: 127.0.0.1:8088\ndiscovery: {{ clusters: [{}] }}\n",
             storage("service")?,
             string(&self.inventory.cluster)
         );

@@ -26,7 +26,7 @@ const TOKEN_BYTES_MIN: usize = 16;
 /// Who calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// No token is configured: anyone on this host.
+    /// No token is configured, so the caller is a user of this host; see `owner_only`.
     Unauthenticated,
     /// The holder of a token.
     Holder {
@@ -162,8 +162,8 @@ impl Guard {
             Some(peer) if peer.is_own_user().await => Ok(()),
             _ => Err(Refusal::caller(
                 StatusCode::FORBIDDEN,
-                "this service accepts only the user of this machine who started it (`owner_only`)",
-                "run the command as that user, or add `tokens` to the service configuration and restart the service",
+                "without tokens, this service accepts only root and the user of this machine who runs it (`owner_only`)",
+                "run the command with sudo or as that user, or add `tokens` to the service configuration and restart the service",
             )),
         }
     }

@@ -14,8 +14,8 @@ walStore:
 secret: ""
 # Whether that Secret also has viewer.token, a read-only token for Prometheus.
 viewerToken: false
-# An existing Secret with tls.crt, tls.key and ca.crt. Without it, connections are authenticated but not encrypted.
-tlsSecret: ""
+# An existing Secret with tls.crt, tls.key and ca.crt. With "", records and tokens cross the network unencrypted.
+tlsSecret: towpath-tls
 
 # The credentials of the store come from the service account or from the environment.
 serviceAccountName: default

@@ -47,6 +47,8 @@ impl Api {
         );
         let mut config = ServiceConfig::parse(&text, "service.yaml").unwrap();
         config.tokens = tokens.to_vec();
+        // A request without a socket has no user.
+        config.owner_only = false;
         config.limits.http_requests_max = 2;
         let registry = Registry::new();
         let service = Service::open(config, Env::seeded(seed, 0), registry.clone()).await.unwrap();

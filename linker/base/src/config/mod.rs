@@ -68,8 +68,8 @@ pub struct ServiceConfig {
     #[serde(default)]
     pub tokens: Vec<TokenConfig>,
     /// Without `tokens`, accepts requests only from root and from the user of this machine who runs the service.
-    /// `towpath discover` sets it if Towpath logs in to a cluster.
-    #[serde(default)]
+    /// With `false`, every user of the machine can act with the service's logins.
+    #[serde(default = "default_owner_only")]
     pub owner_only: bool,
     /// The web console, which is served at `/console` on the address of the HTTP API.
     #[serde(default)]
@@ -346,6 +346,10 @@ impl Default for Limits {
 
 fn default_http() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 8088))
+}
+
+fn default_owner_only() -> bool {
+    true
 }
 
 fn default_name() -> String {

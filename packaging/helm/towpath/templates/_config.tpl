@@ -35,7 +35,17 @@ tls: { ca: /run/secrets/tls/ca.crt }
 {{- end }}
 {{- end }}
 
+{{/* The upgrade of a release without TLS would otherwise replace a broker by a pod that waits for this Secret. */}}
+{{- define "towpath.checkTls" -}}
+{{- if and .Values.tlsSecret (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-broker" .Release.Name)) }}
+{{- if not (lookup "v1" "Secret" .Release.Namespace .Values.tlsSecret) }}
+{{- fail (printf "the Secret %s does not exist; fix: create it, or set tlsSecret to \"\" if this release has no TLS" .Values.tlsSecret) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "towpath.brokerConfig" -}}
+{{- include "towpath.checkTls" . -}}
 store: {{ quote .Values.store }}
 wal: object
 {{- if and .Values.walStore (kindIs "string" .Values.walStore) }}

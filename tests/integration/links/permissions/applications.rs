@@ -341,13 +341,14 @@ async fn an_allow_acl_is_not_copied_to_a_target_that_ignores_its_deny_acl_for_a_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_discovered_setup_is_closed_to_other_users_of_the_machine() {
+async fn a_service_without_tokens_is_closed_to_other_users_of_the_machine() {
     const NOBODY: u32 = 65_534;
     let clusters = Clusters::start().await;
     let folder = clusters.folder.path();
     std::fs::set_permissions(folder, PermissionsExt::from_mode(0o755)).unwrap();
     clusters.discover(&clusters.target.address).await.unwrap();
     let config = std::fs::read_to_string(folder.join("plans/setup/service.yaml")).unwrap();
+    assert!(!config.contains("owner_only"), "{config}");
     let with_port = |http: &str| Ok(config.replace("127.0.0.1:8088", http));
     let mut service = Daemon::serve("service", &folder.join("daemon"), with_port).unwrap();
     service.start().await.unwrap();
