@@ -30,7 +30,7 @@ Other commands:
 pub const MIGRATE: &str = "\
 The command checks all plans, links them, and compares both sides. The linking service then moves
 each group when its owners have redeployed it, and finally the connectors and producers. It stops
-before `complete`, and overrides no gate. Most alarms stop a family's moves, and so does a rollback.
+before `complete`, and forces no move. Most alarms stop a family's moves, and so does a rollback.
 The command shows who each family is waiting for. The migration continues after Ctrl-C and after a
 restart of the service. Repeat the command to follow it again, or to change an option.
 

@@ -19,7 +19,6 @@ pub mod group;
 mod identity;
 mod leader;
 mod lending;
-mod listeners;
 mod permissions;
 mod pool;
 mod producers;

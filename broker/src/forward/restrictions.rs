@@ -12,12 +12,11 @@ use serde::{Deserialize, Serialize};
 use towpath_acl::WILDCARD;
 use towpath_env::Env;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
-use towpath_wire::client::admin::{has_authorizer, visible_acls};
+use towpath_wire::client::admin::{has_anonymous_listener, has_authorizer, visible_acls};
 use towpath_wire::client::{Client, ClientError};
 
 use super::Source;
 use super::lending::{Bypass, OpenResources};
-use super::listeners::has_anonymous_listener;
 use crate::acl::{Acl, Acls, Operation, Pattern, Permission, ResourceType};
 use crate::principal::Principal;
 

@@ -8,10 +8,12 @@ use towpath_api::{LinkBody, PlanText, RequestOptions, ServiceStatus, exit};
 use towpath_linker_base::error::LinkerError;
 use towpath_linker_base::text::named;
 use towpath_plans::OperationKind;
+use towpath_plans::gates::{Acceptance, GatedCommand};
 use towpath_plans::model::{
     GroupPlan, Plan, PlanError, PlanFile, PlanSet, TopicSelector, decode, link_order,
 };
 
+use super::accept::AcceptParser;
 use super::families::Parts;
 use crate::failure::{ExitResult, Failure};
 use crate::follow::{self, FamilyCount};
@@ -28,6 +30,9 @@ pub struct Arguments {
     /// Link all plans in the current directory (*.yaml, *.yml)
     #[arg(long, conflicts_with = "files")]
     all: bool,
+    /// Link although this check fails, and record that in the evidence
+    #[arg(long, value_name = "GATE", value_parser = AcceptParser(&[GatedCommand::Link]))]
+    accept: Vec<Acceptance>,
     #[command(flatten)]
     asked: Asked,
     /// Where the service is.
@@ -44,7 +49,13 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
     };
     let api = arguments.talk.api()?;
     let request = arguments.asked.request();
-    let body = |PlanText { file, yaml }, beside| LinkBody { file, yaml, request: request.clone(), beside };
+    let body = |PlanText { file, yaml }, beside| LinkBody {
+        file,
+        yaml,
+        request: request.clone(),
+        beside,
+        accept: arguments.accept.clone(),
+    };
     if let ([plan], false) = (texts.as_slice(), arguments.all) {
         // What is wrong with it the service says: it knows the clusters too.
         let sides = PlanFile::read(&plan.file, &plan.yaml).map(|read| [read.plan.source, read.plan.target]);
@@ -61,7 +72,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         if parts.is_detached() {
             skipped.extend(batch.iter().map(|index| plans[*index].file.as_str()));
         } else {
-            link_batch(&api, &set, &texts, &batch, &request, &mut parts).await;
+            link_batch(&api, &set, &texts, &batch, &request, &arguments.accept, &mut parts).await;
             progress.set(parts.count());
         }
     }
@@ -94,6 +105,7 @@ pub(super) async fn link_batch(
     texts: &[PlanText],
     batch: &[usize],
     request: &RequestOptions,
+    accept: &[Acceptance],
     parts: &mut Parts,
 ) {
     let plans = Vec::from_iter(batch.iter().map(|index| &set.files()[*index].plan));
@@ -102,7 +114,10 @@ pub(super) async fn link_batch(
     let requests = Vec::from_iter(batch.iter().map(|index| {
         let PlanText { file, yaml } = texts[*index].clone();
         let beside = set.beside(*index).into_iter().map(|other| texts[other].clone()).collect();
-        (vec!["v1", "links"], LinkBody { file, yaml, request: request.clone(), beside })
+        (
+            vec!["v1", "links"],
+            LinkBody { file, yaml, request: request.clone(), beside, accept: accept.to_vec() },
+        )
     }));
     for (plan, begun) in plans.iter().zip(api.post_all::<ReceivedOperation>(&requests).await) {
         parts.add(&api, plan.family.clone(), begun).await;

@@ -205,7 +205,7 @@ impl LinkingService {
     /// `towpath link` of another plan.
     pub async fn link_plan(&self, file: &str, yaml: String) -> Result<()> {
         let request = asked("the demo", false);
-        let body = LinkBody { file: file.into(), yaml, request, beside: Vec::new() };
+        let body = LinkBody { file: file.into(), yaml, request, beside: Vec::new(), accept: Vec::new() };
         self.run("link", &["v1", "links"], &body).await.map(drop)
     }
 

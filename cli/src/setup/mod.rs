@@ -316,7 +316,7 @@ impl Setup<'_> {
                 .push("Set the source's `log.retention.ms` under `initial_defaults` in broker.yaml.".into());
         }
         if !self.has_login() && self.inventory.has_authorizer == Some(true) {
-            draft.notes.push("Without a login in --command-config, the target gets no ACLs, and so groups are held instead of forwarded.".into());
+            draft.notes.push("Without a login in --command-config, the target gets no ACLs. Groups are then held instead of forwarded, and a topic that ACLs protect is not linked.".into());
         }
         let source = cluster_entry(&self.inventory.cluster, self.login, self.properties)?;
         draft.add(BROKER_FILE, format!(

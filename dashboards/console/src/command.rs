@@ -218,6 +218,8 @@ impl Command {
     /// The risks that this command can accept.
     pub fn risks(&self) -> Vec<Risk> {
         let command = match self.verb {
+            Verb::Link => GatedCommand::Link,
+            Verb::Migrate if !self.plan.is_empty() => GatedCommand::Link,
             Verb::Cutover => GatedCommand::Cutover,
             Verb::Rollback => GatedCommand::Rollback,
             Verb::CutoverProducers => GatedCommand::CutoverProducers,
@@ -324,8 +326,10 @@ impl Command {
         caller: &Caller,
         request: RequestOptions,
     ) -> Result<OperationView, Problem> {
-        let mut body = CommandBody {
+        let body = CommandBody {
             request,
+            accept: self.acceptances(),
+            deny_direct: self.accepted.contains(&Accepted::DenyDirect),
             group: self.group.clone(),
             partitions: self.partitions,
             when_ready_ms: self.when_ready.then_some(WHEN_READY_DEFAULT_MS),
@@ -336,12 +340,6 @@ impl Command {
             whole_family: self.verb == Verb::Complete && self.group.is_none(),
             ..CommandBody::default()
         };
-        for accepted in &self.accepted {
-            match accepted {
-                Accepted::Risk(acceptance) => body.accept.push(acceptance.clone()),
-                Accepted::DenyDirect => body.deny_direct = true,
-            }
-        }
         let (route, request) = (self.route(), body.request.clone());
         match self.verb {
             Verb::Link => self.begin_link(gateway, caller, request).await,
@@ -358,8 +356,15 @@ impl Command {
                     plans.clone_from(&self.beside);
                     plans.push(PlanText { file: PLAN_FILE.into(), yaml: self.plan.clone() });
                 }
-                let body =
-                    MigrateBody { request, until: self.until, window: self.window, paused: None, plans };
+                let accept = if request.dry_run { body.accept } else { Vec::new() };
+                let body = MigrateBody {
+                    request,
+                    until: self.until,
+                    window: self.window,
+                    paused: None,
+                    plans,
+                    accept,
+                };
                 gateway.post(caller, &route, &body).await
             }
             Verb::PauseMigration | Verb::ResumeMigration => {
@@ -371,6 +376,14 @@ impl Command {
             Verb::Cost => gateway.post(caller, &route, &CostBody { request, ..CostBody::default() }).await,
             _ => gateway.post(caller, &route, &body).await,
         }
+    }
+
+    fn acceptances(&self) -> Vec<Acceptance> {
+        let risks = self.accepted.iter().filter_map(|accepted| match accepted {
+            Accepted::Risk(acceptance) => Some(acceptance.clone()),
+            Accepted::DenyDirect => None,
+        });
+        risks.collect()
     }
 
     /// Links the command's plan, if it has one, and waits for the family to start.
@@ -405,7 +418,13 @@ impl Command {
         caller: &Caller,
         request: RequestOptions,
     ) -> Result<OperationView, Problem> {
-        let body = LinkBody { file: PLAN_FILE.into(), yaml: self.plan.clone(), request, beside: Vec::new() };
+        let body = LinkBody {
+            file: PLAN_FILE.into(),
+            yaml: self.plan.clone(),
+            request,
+            beside: Vec::new(),
+            accept: self.acceptances(),
+        };
         gateway.post(caller, "/v1/links", &body).await
     }
 }

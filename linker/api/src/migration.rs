@@ -25,6 +25,10 @@ pub struct MigrateBody {
     pub paused: Option<bool>,
     /// For a dry run: plans to treat as linked, which may include this family's.
     pub plans: Vec<PlanText>,
+    /// For a dry run: the risks that the link of this family's plan will accept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub accept: Vec<Acceptance>,
 }
 
 /// The result of `migrate`.

@@ -45,6 +45,10 @@ pub struct LinkBody {
     /// the plans as linked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub beside: Vec<PlanText>,
+    /// The risks to accept for this plan, each as the argument of `--accept`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub accept: Vec<Acceptance>,
 }
 
 /// A plan file.

@@ -26,7 +26,10 @@ pub(super) async fn dry_run(
 ) -> Result<Arc<Operation>, LinkerError> {
     let record = service.record_of(family).ok().filter(|record| !record.is_over());
     let is_new = |plan: Plan| {
-        plan.family == family && record.as_ref().is_none_or(|it| it.linked.plan_hash != plan.hash())
+        plan.family == family
+            && record
+                .as_ref()
+                .is_none_or(|it| it.linked.plan_hash != plan.hash() || it.linked.lacks_acceptance_of(request))
     };
     let mut beside = body.plans.clone();
     let own = beside.iter().position(|text| {
@@ -40,6 +43,11 @@ pub(super) async fn dry_run(
     let (plan, features) = match own.map(|index| beside.remove(index)) {
         Some(text) => {
             let mut checked = service.check(&text.file, &text.yaml, &beside).await?;
+            if let Some(blocked) = checked.blocked(request) {
+                let operation = service.operations.begin(OperationKind::Migrate, family, request);
+                operation.end(blocked);
+                return Ok(operation);
+            }
             let members = service.supervisor.check_activation(&mut checked, request).await?.members_at_target;
             if let Some(running) = service.families.find(family) {
                 for name in running.dropped_by(&checked.file.plan).await? {

@@ -71,6 +71,11 @@ impl Service {
         }
         let mut checked =
             self.checker.check_among(file, yaml, if request.dry_run { beside } else { &[] }, beside).await?;
+        if let Some(blocked) = checked.blocked(request) {
+            let operation = self.operations.begin(OperationKind::Link, &checked.file.plan.family, request);
+            operation.end(blocked);
+            return Ok(operation);
+        }
         let Activation { linked, resources, .. } =
             self.supervisor.check_activation(&mut checked, request).await?;
         self.source_watches.check_all_copied(&linked.plan.family).await?;

@@ -17,12 +17,12 @@ use towpath_api::{
 };
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::operation::Operation;
-use towpath_plans::gates::Risk;
+use towpath_plans::gates::{GatedCommand, Risk};
 use towpath_plans::transition::MoveKind;
 use towpath_wire::client::TopicPartition;
 
 use super::HandlerState;
-use super::body::{Object, check_scope};
+use super::body::{Object, check_accepted, check_scope};
 use super::guard::Caller;
 use super::problem::Refusal;
 use crate::family::Running;
@@ -134,7 +134,7 @@ pub async fn check(
         topics: checked.topics,
         source: (&checked.source).into(),
         target: (&checked.target).into(),
-        warnings: checked.warnings,
+        warnings: checked.exposure.iter().map(LinkerError::one_line).chain(checked.warnings).collect(),
     }))
 }
 
@@ -145,8 +145,10 @@ pub async fn link(
     body: Result<Json<LinkBody>, JsonRejection>,
 ) -> Accepted {
     let Json(body) = body?;
-    let LinkBody { file, yaml, request, beside } = body;
-    accepted(shared.service.link_beside(&file, &yaml, &beside, &caller.sign(&request)).await)
+    let LinkBody { file, yaml, request, beside, accept } = body;
+    check_accepted(Some(GatedCommand::Link), &accept)?;
+    let request = accept.into_iter().fold(caller.sign(&request), Request::allowing);
+    accepted(shared.service.link_beside(&file, &yaml, &beside, &request).await)
 }
 
 /// `POST /v1/families/{family}/migrate`.
@@ -164,6 +166,8 @@ pub async fn migrate(
     if !request.risks().is_empty() {
         return reject("a migration accepts no override", "move that group with `cutover`");
     }
+    check_accepted(request.dry_run.then_some(GatedCommand::Link), &body.accept)?;
+    let request = body.accept.iter().cloned().fold(request, Request::allowing);
     if body.plans.is_empty() {
         known(&shared, &family)?;
     } else if !request.dry_run {

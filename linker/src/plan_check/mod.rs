@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use kafka_protocol::ResponseError;
 use object_store::ObjectStore;
-use towpath_api::{PlanText, UnplannedGroups};
+use towpath_api::{PlanText, Request, UnplannedGroups};
 use towpath_env::Env;
 use towpath_env::retry::{Failure, RetryPolicy, retry};
 use towpath_linker_base::cluster::limits::{format_limit, limits};
@@ -28,13 +28,14 @@ use towpath_linker_base::cluster::shared_query::Sharing;
 use towpath_linker_base::cluster::{Cluster, TargetFeatures};
 use towpath_linker_base::config::ServiceConfig;
 use towpath_linker_base::error::LinkerError;
+use towpath_linker_base::operation::CommandResult;
 use towpath_linker_base::state::Linked;
 use towpath_linker_base::state::journal::Journal;
 use towpath_linker_groups::lost_marker::without_marker;
 use towpath_linker_groups::survey::Denied;
 use towpath_linker_mirror::maps::Maps;
 use towpath_linker_mirror::workers::Workers;
-use towpath_plans::gates::{Condition, Resource, Stage, rights};
+use towpath_plans::gates::{Condition, Resource, Risk, Stage, rights};
 use towpath_plans::model::{Offsets, PlanFile, Problem, Security, TopicSelector, check_plans, near_miss};
 use towpath_plans::start::{Omitted, Start};
 use towpath_plans::transition::{GroupState, LinkState, ProducersState};
@@ -51,6 +52,7 @@ use crate::family::name_switch::KEEPS_POSITION;
 use crate::family::unplanned::{self, planned_groups, unplanned_groups};
 use crate::handles::Handles;
 use crate::link::access::admission::{Admission, usage};
+use crate::link::access::exposure::ExposureCheck;
 use crate::link::access::permissions::{
     CheckedPermission, PermissionCheck, describe_missing, lacking, principal,
 };
@@ -80,6 +82,8 @@ pub struct Checked {
     pub access: Option<Compared>,
     /// Whether the target would accept the applications after the link.
     pub admission: Admission,
+    /// Present if the target would expose topics that are not mirrored yet. It blocks the link unless it is accepted.
+    pub exposure: Option<LinkerError>,
     /// Groups that consume the plan's topics on the source and that no plan moves.
     pub unplanned: UnplannedGroups,
     /// The term under which this service would own the family.
@@ -90,6 +94,16 @@ pub struct Checked {
     pub written_back: Vec<String>,
     /// Problems that do not prevent the link.
     pub warnings: Vec<String>,
+}
+
+impl Checked {
+    /// The result of a `link` or `migrate` that must not activate the plan.
+    pub(crate) fn blocked(&self, request: &Request) -> Option<CommandResult> {
+        if request.allows(Risk::OpenTarget) {
+            return None;
+        }
+        self.exposure.as_ref().map(CommandResult::blocked)
+    }
 }
 
 /// Both clusters with their topics, which a check lists once.
@@ -255,6 +269,7 @@ impl PlanChecker {
                 .unwrap_or_else(|error| (&error).into())
             }
         };
+        let exposure = self.check_exposure(plan, &source, &target, &topics).boxed().await?;
         let (term, takeover) = match Box::pin(next_term(&self.journal, &plan.family, &source, &target)).await
         {
             // The missing permission is reported with the others, and the family cannot start without its
@@ -345,6 +360,7 @@ impl PlanChecker {
             missing,
             access,
             admission,
+            exposure,
             unplanned,
             term,
             omitted,
@@ -665,6 +681,33 @@ impl PlanChecker {
             Some(file.problem_at(&format!("topics[{selector}]"), message, fix))
         });
         colliding.collect()
+    }
+
+    async fn check_exposure(
+        &self,
+        plan: &Plan,
+        source: &Cluster,
+        target: &Cluster,
+        topics: &[String],
+    ) -> Result<Option<LinkerError>, LinkerError> {
+        let mut new = topics.to_vec();
+        self.journal.with(|recorded| {
+            if let Some(active) = recorded.families.get(&plan.family).filter(|it| !it.is_over()) {
+                new.retain(|topic| !active.topics.contains_key(topic));
+            }
+        });
+        let check = ExposureCheck {
+            source: source.clone(),
+            target: target.clone(),
+            security: plan.security,
+            listings: self.surveys.accounts.clone(),
+        };
+        let exposed = check.exposed(&new, Sharing::default()).await?;
+        // The override covers all topics, so the message names them all, with the first one's cause.
+        let names = Vec::from_iter(exposed.iter().map(|(topic, _)| topic.as_str()));
+        Ok(exposed
+            .first()
+            .map(|(_, exposure)| check.rejection(&names, *exposure, "pass --accept open-target")))
     }
 
     /// Compares the ACLs of both sides where the plan says `security: copy`: both must have some.

@@ -235,8 +235,9 @@ impl Supervisor {
         let is_same = |running: &Arc<Running>| {
             running.link.plan_hash == linked.plan_hash && pins(&running.link.plan) == pins(&linked.plan)
         };
-        let holds = before.is_some() && self.families.record_of(&family)?.linked.holds_members;
-        if holds && current == Some((linked.term, false)) && before.as_ref().is_some_and(is_same) {
+        let active = self.families.record_of(&family).ok().map(|record| record.linked);
+        let is_current = active.is_some_and(|it| it.holds_members && !it.lacks_acceptance_of(request));
+        if is_current && current == Some((linked.term, false)) && before.as_ref().is_some_and(is_same) {
             return Ok(false);
         }
         // These guards block new commands, which would otherwise be cut off when the family stops.

@@ -20,6 +20,7 @@ use towpath_linker_mirror::maps::{Both, Maps};
 use towpath_linker_mirror::translate::Translator;
 use towpath_linker_mirror::{Mirror, MirrorSpec};
 use towpath_plans::evidence::Body;
+use towpath_plans::gates::Risk;
 use towpath_plans::model::{Security, TopicSelector};
 use towpath_plans::transition::LinkState;
 use towpath_plans::{Plan, Side};
@@ -33,6 +34,7 @@ use crate::failover::returned;
 use crate::family::capacity::Resources;
 use crate::family::{Running, Starting};
 use crate::link::access::admission::AdmissionWatch;
+use crate::link::access::exposure::ExposureCheck;
 use crate::link::access::permissions::Rights;
 use crate::link::access::sync::{Access, Sides};
 use crate::link::agreements::Agreements;
@@ -390,7 +392,14 @@ impl Supervisor {
         }
         let mirror_guard = MirrorGuard(Some(mirror.clone()));
         let context = SyncContext::new(mirror.clone(), moved).with_agreed(agreed.topics);
+        let exposure = (!linked.allows(Risk::OpenTarget)).then(|| ExposureCheck {
+            source: source.clone(),
+            target: target.clone(),
+            security: plan.security,
+            listings: self.surveys.accounts.clone(),
+        });
         let topic_sync = TopicSync::new(context, selection(&plan)?)
+            .with_exposure_check(exposure)
             .with_journal(self.journal.clone(), ledger.clone())
             .with_claims(self.claims.topic_claims(linked))
             .with_lister(self.surveys.topics.of(&source));

@@ -9,6 +9,7 @@ mod changes;
 mod compare;
 #[cfg(test)]
 mod exhaustion;
+mod exposure;
 mod grant;
 mod outputs;
 mod own;
@@ -27,6 +28,7 @@ pub use changes::{
     AclChanges, AclComparison, AgreedAcls, Revocations, Situation, combined, presence, produced_topics,
 };
 pub use compare::{Differences, compare, users};
+pub use exposure::{Exposure, ReadAccess};
 pub use grant::{CLUSTER_NAME, is_without_acl, transactional_ids_of_writers};
 pub use outputs::Writable;
 pub use producer_ids::ProducerIds;

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use self::GatedCommand::{
-    Cancel, Complete, CompleteGroup, Connectors, CopyDirectWrites, Cutover, CutoverProducers, Resume,
+    Cancel, Complete, CompleteGroup, Connectors, CopyDirectWrites, Cutover, CutoverProducers, Link, Resume,
     Rollback, RollbackProducers, TableMove, TableRemove, TableResume,
 };
 use super::{GateName, shell_word};
@@ -15,6 +15,7 @@ use super::{GateName, shell_word};
 /// A risk that a person can accept. [`RISKS`] has a row for each variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Risk {
+    OpenTarget,
     MembersReady,
     OrderlyStop,
     Access,
@@ -49,6 +50,8 @@ pub enum Risk {
 /// A command that takes `--accept`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GatedCommand {
+    /// Also `migrate`, for the plans that it links.
+    Link,
     Cutover,
     Rollback,
     CutoverProducers,
@@ -83,6 +86,8 @@ const MOVES: &[GatedCommand] = &[Cutover, Rollback, CutoverProducers, RollbackPr
 /// Every name of `--accept`.
 #[rustfmt::skip]
 pub const RISKS: &[RiskSpec] = &[
+    RiskSpec { risk: Risk::OpenTarget, name: "open-target", value: None, gate: None, commands: &[Link],
+        consequence: "clients that the source rejects can read the plan's topics on the target" },
     RiskSpec { risk: Risk::MembersReady, name: "members-ready", value: None, gate: Some(GateName::MembersReady),
         commands: &[Cutover, Rollback, CutoverProducers, RollbackProducers, Complete, CompleteGroup],
         consequence: "the group may have too few consumers, or none, on the destination cluster" },
@@ -172,6 +177,7 @@ impl GatedCommand {
     /// As it is typed.
     pub fn as_str(self) -> &'static str {
         match self {
+            Link => "link",
             Cutover => "cutover",
             Rollback => "rollback",
             CutoverProducers => "cutover --producers",

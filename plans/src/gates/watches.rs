@@ -76,6 +76,10 @@ pub const OTHER_CHECKS: &[(&str, Watch)] = &[
         Watched(&[A::MirrorHalted, A::TopicRecreated, A::TopicSync]),
     ),
     ("The target accepts the source's retention", Watched(&[A::RetentionChanged, A::ChangeNotFollowed])),
+    (
+        "The target admits no reader that the source rejects",
+        PartlyWatched(&[A::TopicSync], "a topic that is mirrored already"),
+    ),
     ("Both clusters have an authorizer, with `security: copy`", Watched(&[A::AccessNotCopied])),
     ("A forwarded group does not bypass the source's authorizer", Watched(&[A::Forwarding])),
     ("No other application uses a group's ID on the target", Watched(&[A::ForeignMember])),

@@ -14,6 +14,7 @@ use towpath_env::Env;
 use towpath_linker::service::Service;
 use towpath_linker::status;
 use towpath_linker_base::config::ServiceConfig;
+use towpath_plans::gates::Risk;
 use towpath_plans::transition::MoveKind;
 use towpath_tests::authority::Authority;
 use towpath_tests::kafka::{Kafka, KafkaOptions, Tool};
@@ -151,7 +152,7 @@ impl Secured {
 
     /// What linking, or trying it, ends with: exit code and everything that it says.
     async fn link(&self, dry_run: bool) -> (u8, String) {
-        let request = Request { dry_run, ..request() };
+        let request = Request { dry_run, ..request() }.allowing(Risk::OpenTarget);
         match self.service.link("plan.yaml", PLAN, &request).await {
             Ok(operation) => ended(&operation.ended().await),
             Err(refused) => (exit::FAILED, refused.to_string()),

@@ -121,7 +121,7 @@ async fn no_secret_is_in_a_log_an_error_the_evidence_or_a_topic() {
     let plan = folder.path().join("plan.yaml");
     std::fs::write(&plan, format!("family: views\nsource: legacy\ntarget: towpath\ntopics: [{TOPIC}]\n"))
         .unwrap();
-    let (code, linked) = cli.run(&["link", &plan.display().to_string()]).await;
+    let (code, linked) = cli.run(&["link", &plan.display().to_string(), "--accept=open-target"]).await;
     assert_eq!(code, 0, "{linked}");
     said.push(linked);
     let mirror = connect(&target.bootstrap()).await.unwrap();

@@ -33,7 +33,7 @@ steps:
   - shell: { run: "sh apply --dry-run | tee commands; test $(grep -cF \"'*'\" commands) = ${wildcards}" }
   - shell: { run: "sh apply", says: ["created"] }
   - shell: { run: "sh apply", says: ["no ACL is missing"] }
-  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "link plan.yaml --accept open-target" }
   - produce: { on: target, topic: views, as: forwarded, records: { seed: 1, count: 100, bytes_max: 200, now: true } }
   - consume: { on: legacy, topics: [views], as: old, group: ranker }
   - await_consumer: { name: old, received: 100 }

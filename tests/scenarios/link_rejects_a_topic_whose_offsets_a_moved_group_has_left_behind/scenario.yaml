@@ -17,12 +17,12 @@ steps:
   - await_consumer: { name: s1, received: 10 }
   - stop_consumer: { name: s1 }
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:towpath --operation All --cluster --group * --topic views --topic __consumer_offsets" }
-  - towpath: { run: "link plan.yaml", says: ["flows of MirrorMaker 2 may have been missed"] }
+  - towpath: { run: "link plan.yaml --accept open-target", says: ["flows of MirrorMaker 2 may have been missed"] }
   - towpath: { run: "cutover views" }
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:towpath --operation All --topic carts" }
   - shell: { run: "sed 's/^topics.*/topics: [views, carts]/' plan.yaml > both.yaml" }
   - towpath: { run: "link both.yaml", exit: 1, says: ["has moved without its committed offsets of carts"] }
   - towpath: { run: "rollback views" }
-  - towpath: { run: "link both.yaml" }
+  - towpath: { run: "link both.yaml --accept open-target" }
   - towpath: { run: "cutover views" }
   - expect_offsets: { on: target, group: ranker, topic: carts, offsets: [5] }

@@ -16,7 +16,7 @@ steps:
   - topic: { on: legacy, name: views, partitions: 2 }
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:sa-shop --allow-principal User:sa-7k2m --operation All --topic views --group ranker" }
   - produce: { on: legacy, topic: views, as: before, records: { seed: 1, count: 100, bytes_max: 500, now: true } }
-  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "link plan.yaml --accept open-target" }
   - towpath: { run: "cutover views --producers --deny-direct", exit: 1, says: ["own account on legacy is unknown", "principal: User:sa-ID"] }
   - stop: service
   - stop: target

@@ -33,7 +33,7 @@ steps:
   - await_consumer: { name: old, received: 100 }
   - towpath: { run: "doctor --config service/service.yaml --plan plan.yaml --json", says: ["${finding}"] }
   - towpath: { run: "discover --command-config legacy.properties --json", says: [ranker] }
-  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "link plan.yaml --accept open-target" }
   - finish: { load: direct }
   - produce: { on: target, topic: views, as: forwarded, background: true, rate: 100, records: { seed: 2, bytes_max: 500 } }
   - towpath: { run: "diff views" }

@@ -17,11 +17,11 @@ steps:
   - topic: { on: legacy, name: views, partitions: 4 }
   - topic: { on: legacy, name: totals, partitions: 4 }
   - start_processors: { on: legacy, kind: loop }
-  - towpath: { run: "link undeclared.yaml" }
+  - towpath: { run: "link undeclared.yaml --accept open-target" }
   - produce: { on: target, topic: views, as: load, background: true, rate: 20, records: { seed: 1, bytes_max: 300, now: true } }
   - await_processors: { on: legacy, partitions: 4, more: 5 }
   - towpath: { run: "cutover views --dry-run --json", exit: 3, says: ["an offset commit was pending"] }
-  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "link plan.yaml --accept open-target" }
   - start_processors: { on: target, kind: loop }
   - towpath:
       run: "cutover views --producers --dry-run"
@@ -29,7 +29,7 @@ steps:
       exit: ${exit}
       says: ["${names}"]
   - shell: { run: "sed -i 's/pause_max/no_other_outputs: ${confirmed}, &/' plan.yaml" }
-  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "link plan.yaml --accept open-target" }
   - towpath: { run: "cutover views --producers --dry-run", within_s: 90 }
   - towpath: { run: "cutover views --producers" }
   - await_processors: { on: target, partitions: 4, more: 5 }

@@ -41,7 +41,7 @@ steps:
   - towpath: { run: "doctor --config ${service.dir}/service.yaml --plan plan.yaml --json", exit: 1, says: ["--operation DescribeConfigs --operation Read --topic 'views'", "--operation Read --group 'ranker'", "__consumer_offsets", "(write back)", "(forward the records of idempotent producers)"] }
   - tool: { on: legacy, tool: acls, version: "3.9.1", arguments: "--add --allow-principal User:towpath --operation Read --topic views --topic __consumer_offsets --group ranker" }
   - tool: { on: legacy, tool: acls, version: "3.9.1", arguments: "--add --allow-principal User:towpath --operation DescribeConfigs --operation AlterConfigs --operation Alter --topic views --cluster" }
-  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "link plan.yaml --accept open-target" }
   - towpath: { run: "diff views" }
   - towpath: { run: "cutover views --accept members-ready" }
   - towpath: { run: "cutover views --producers --accept-direct", exit: 3, says: ["--operation Write --topic 'views'", "--operation IdempotentWrite --cluster", "1 not checked"] }

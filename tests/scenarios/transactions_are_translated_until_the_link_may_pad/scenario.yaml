@@ -18,7 +18,7 @@ steps:
   - topic: { on: legacy, name: views, partitions: 2 }
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:towpath --operation All --topic * --group *" }
   - tool: { on: legacy, tool: acls, arguments: "--add --allow-principal User:towpath --operation Describe --operation DescribeConfigs --cluster" }
-  - towpath: { run: "link plan.yaml" }
+  - towpath: { run: "link plan.yaml --accept open-target" }
   - towpath: { run: "cutover views --producers --dry-run", says: ["views.towpath-padding-"] }
   - towpath: { run: "cutover views --producers" }
   - produce: { on: target, topic: views, as: till, transactions: { size: 10, ends: [commit, abort] }, records: { seed: 1, count: 100, bytes_max: 200, now: true } }

@@ -86,7 +86,7 @@ pub(super) async fn check_topics_remain(api: &Api, plans: &[&PlanText]) -> Resul
         let requests = Vec::from_iter(batch.iter().map(|text| {
             let PlanText { file, yaml } = (*text).clone();
             let request = RequestOptions { dry_run: true, ..RequestOptions::default() };
-            (vec!["v1", "links"], LinkBody { file, yaml, request, beside: Vec::new() })
+            (vec!["v1", "links"], LinkBody { file, yaml, request, beside: Vec::new(), accept: Vec::new() })
         }));
         let mut failures =
             api.post_all::<ReceivedOperation>(&requests).await.into_iter().filter_map(Result::err);

@@ -13,11 +13,12 @@ use towpath_api::{MigrateBody, Names, Outcome, PlanText, exit};
 use towpath_env::Env;
 use towpath_linker_base::text::{NOT_RUNNING_YET, named};
 use towpath_plans::OperationKind;
-use towpath_plans::gates::{shell_option, shell_word};
+use towpath_plans::gates::{Acceptance, GatedCommand, shell_option, shell_word};
 use towpath_plans::migration::{Until, Window};
 use towpath_plans::model::{PlanFile, PlanSet, link_order};
 
 use self::completed::{ConfiguredClusters, check_no_additions, check_topics_remain};
+use super::accept::AcceptParser;
 use super::families::{Parts, first_errors};
 use super::link::{link_batch, plan_set, read_all, text_of};
 use super::warnings::Warnings;
@@ -55,6 +56,9 @@ pub struct Arguments {
     /// Return once the migration has started, instead of following it
     #[arg(long)]
     detach: bool,
+    /// Link the plans although this check fails, and record that in the evidence
+    #[arg(long, value_name = "GATE", conflicts_with_all = ["pause", "resume"], value_parser = AcceptParser(&[GatedCommand::Link]))]
+    accept: Vec<Acceptance>,
     #[command(flatten)]
     asked: Asked,
     /// Where the service is.
@@ -82,6 +86,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         window: arguments.window,
         paused: (arguments.pause || arguments.resume).then_some(arguments.pause),
         plans: Vec::new(),
+        accept: arguments.accept.clone(),
     };
     if body.paused.is_none() {
         let set = plan_set(&api, &plans).await?;
@@ -102,7 +107,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
         let mut links = Parts::new(OperationKind::Link).brief_if(true);
         let mut progress = FamilyCount::new("plans linked", unlinked.len());
         for batch in set.batches(unlinked) {
-            link_batch(&api, &set, &texts, &batch, &body.request, &mut links).await;
+            link_batch(&api, &set, &texts, &batch, &body.request, &body.accept, &mut links).await;
             // Later plans may depend on the one that has failed.
             if !links.may_continue() {
                 drop(progress);
@@ -112,6 +117,7 @@ pub async fn run(arguments: Arguments, output: Output) -> ExitResult {
             progress.set(links.count());
         }
     }
+    let body = MigrateBody { accept: Vec::new(), ..body };
     let begun = start_migrations(&api, &selected, batch_size, &body).await;
     if arguments.detach || body.paused.is_some() {
         return acknowledge(&begun, body.paused, &output);
@@ -384,5 +390,6 @@ fn for_real(arguments: &Arguments) -> String {
     words.extend(arguments.plans.iter().map(|plan| shell_word(&plan.display().to_string())));
     words.extend(arguments.until.map(|until| shell_option("--until", until.as_str())));
     words.extend(arguments.window.map(|window| format!("--window {window}")));
+    words.extend(arguments.accept.iter().map(Acceptance::option));
     words.join(" ")
 }

@@ -228,7 +228,7 @@ fn next(view: &ReceivedOperation) -> String {
                 Ok(Some(Outcome::Link(linked))) => linked.file.as_str(),
                 _ => "FILE",
             };
-            format!("towpath link {file}")
+            format!("towpath link {file}{}", overrides(view))
         }
         (Kind::Resume | Kind::Pause | Kind::Cancel, true) if view.request.dry_run => {
             format!("towpath {verb} {family}{}", overrides(view))

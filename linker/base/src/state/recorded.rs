@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use towpath_api::Request;
 use towpath_plans::alarms::Alarm;
 use towpath_plans::failover::{Failover, FailoverChange};
+use towpath_plans::gates::Risk;
 use towpath_plans::model::{GroupPlan, StopMode};
 use towpath_plans::source_watch::{WatchChange, WatchedTopics};
 use towpath_plans::start::Omitted;
@@ -129,6 +130,16 @@ impl Linked {
     pub fn moved_as(&self, group: &GroupPlan) -> GroupPlan {
         let stop = if self.holds_members { group.stop } else { StopMode::Fence };
         GroupPlan { stop, ..group.clone() }
+    }
+
+    /// Whether the risk was accepted for this version of the plan.
+    pub fn allows(&self, risk: Risk) -> bool {
+        self.request.as_ref().is_some_and(|request| request.allows(risk))
+    }
+
+    /// Whether `request` accepts a risk that was not accepted when this plan was linked.
+    pub fn lacks_acceptance_of(&self, request: &Request) -> bool {
+        request.allows(Risk::OpenTarget) && !self.allows(Risk::OpenTarget)
     }
 }
 

@@ -183,7 +183,7 @@ impl ListedAccounts {
 }
 
 impl<'a> Accounts<'a> {
-    async fn read(
+    pub(super) async fn read(
         cluster: &'a Cluster,
         listing: &SharedQuery<ListedAccounts>,
         sharing: Sharing,

@@ -2,6 +2,7 @@
 
 pub mod admission;
 mod changes;
+pub(crate) mod exposure;
 mod logins;
 pub mod permissions;
 pub mod quotas;

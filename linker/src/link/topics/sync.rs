@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use towpath_api::Difference;
 use towpath_linker_base::cluster::removal::alter_topic;
+use towpath_linker_base::cluster::shared_query::Sharing;
 use towpath_linker_base::cluster::topics::TopicLister;
 use towpath_linker_base::error::{LinkerError, Side};
 use towpath_linker_base::evidence::Ledger;
@@ -40,6 +41,7 @@ use super::gone::GoneSince;
 use super::linked::LinkedTopics;
 use super::maps::occupied;
 use super::mutations::Mutations;
+use crate::link::access::exposure::ExposureCheck;
 use crate::link::access::permissions::lacking;
 use crate::link::agreements::UncopiedDeletion;
 use crate::link::configs::durability::SourceDurability;
@@ -101,6 +103,8 @@ pub struct TopicSync {
     pub(crate) creator: Arc<TopicCreator>,
     /// `None` if the target's topics name their link.
     pub(crate) claims: Option<TopicClaims>,
+    /// `None` if a person has accepted that the target exposes the topics.
+    exposure: Option<ExposureCheck>,
     pub(super) source_mutations: Mutations,
     pub(crate) context: Arc<SyncContext>,
     pub(crate) configs: ConfigSync,
@@ -137,6 +141,7 @@ impl TopicSync {
             linked: LinkedTopics::default(),
             creator: Arc::default(),
             claims: None,
+            exposure: None,
             source_mutations: Mutations::default(),
             configs: ConfigSync::new(context.clone()),
             retention: Retention::new(context.clone()),
@@ -159,6 +164,10 @@ impl TopicSync {
     pub fn with_claims(self, claims: TopicClaims) -> TopicSync {
         let claims = (!self.mirror.features.has_mirror_topics).then_some(claims);
         TopicSync { claims, ..self }
+    }
+
+    pub(crate) fn with_exposure_check(self, exposure: Option<ExposureCheck>) -> TopicSync {
+        TopicSync { exposure, ..self }
     }
 
     /// Shares the listings of the source with its other families.
@@ -309,7 +318,10 @@ impl TopicSync {
         self.exclude_changed(&target, &mut selected).await?;
         problems.extend(self.skip_topics_of_others(&mut selected, &target).await?);
         let mut adopted = BTreeSet::new();
-        for (name, foreign) in self.foreign(&selected, &target).await? {
+        let mut foreign = self.foreign(&selected, &target).await?;
+        problems.extend(self.skip_exposed_topics(&mut selected).boxed().await?);
+        foreign.retain(|(name, _)| selected.contains_key(name));
+        for (name, foreign) in foreign {
             let (Some(topic), Some(existing)) = (source.topics.get(&name), target.topics.remove(&name))
             else {
                 continue;
@@ -353,6 +365,26 @@ impl TopicSync {
         self.compare_replicas(&selected, &placed_on, &mut found);
         Box::pin(self.sync_configs_and_retention(&selected, &placed_on, &mut found)).await?;
         self.set_findings(found, problems, &source)
+    }
+
+    /// Removes the new topics that the target would expose. Call it after [`TopicSync::foreign`], which finds the
+    /// topics that this link has mirrored before a restart.
+    pub(super) async fn skip_exposed_topics(
+        &self,
+        selected: &mut Selected<'_>,
+    ) -> Result<Vec<TopicProblem>, LinkerError> {
+        let Some(check) = &self.exposure else { return Ok(Vec::new()) };
+        let mut new = Vec::from_iter(selected.keys().map(|name| name.to_string()));
+        new.retain(|name| !self.identities.lock().contains_key(name) && !self.linked.contains(name));
+        let mut problems = Vec::new();
+        for (name, exposure) in
+            check.exposed(&new, Sharing::within(self.mirror.schedule.topic_check())).await?
+        {
+            selected.remove(&name);
+            let retry = "run `towpath link PLAN --accept open-target`";
+            problems.push(TopicProblem::new(&name, check.rejection(&[&name], exposure, retry)));
+        }
+        Ok(problems)
     }
 
     /// `target` has the target's topics.

@@ -58,6 +58,7 @@ impl TopicSync {
             selected.remove(&name);
             problems.push(TopicProblem::new(&name, foreign));
         }
+        problems.extend(Box::pin(self.skip_exposed_topics(&mut selected)).await?);
         self.place(&selected).await?;
         let mut found = BTreeSet::new();
         self.compare_replicas(&selected, &target, &mut found);

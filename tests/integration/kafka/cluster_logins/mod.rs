@@ -227,7 +227,7 @@ async fn a_family_migrates(secured: &Secured, source: &Client, login: &str) {
         command.args(arguments).args(["--service", &format!("http://{}", service.http_address())]);
         assert!(!output_of(arguments[0], command, LIMIT).await.unwrap().contains(SECRET));
     };
-    towpath(&["link", plan.to_str().unwrap()]).await;
+    towpath(&["link", plan.to_str().unwrap(), "--accept=open-target"]).await;
     let target = connect(&broker.bootstrap()).await.unwrap();
     let mirrored = async |end: i64| {
         let has_arrived =

@@ -18,7 +18,8 @@ use towpath_wire::client::admin::{NewTopic, create_topic};
 
 use super::Brokers;
 use super::estate::{
-    Acl, Cluster, FAMILY, LIMIT, TOPIC, bundled, forwarding_to, partition, producer_at_source,
+    Acl, Cluster, FAMILY, LIMIT, RestrictedService, TOPIC, bundled, forwarding_to, partition,
+    producer_at_source,
 };
 use super::migration::Command;
 use crate::discovery::commands::add_acls;
@@ -33,7 +34,7 @@ pub const WORKER_ACLS: [&str; 2] = [
 async fn a_broker_without_an_authorizer_forwards_no_write_to_a_source_with_acls() {
     let (brokers, estate) = Brokers::start(json!({ "authorizer": "none" })).await;
     let folder = brokers.folder.path();
-    estate.succeeds(Command::Link).await;
+    link_to_open_target(&estate).await;
     estate.produce_as("ranker", folder, Side::Source).await.unwrap_err();
     let denied = estate.produce_as("ranker", folder, Side::Target).await.unwrap_err();
     assert!(format!("{denied:#}").contains("authorizer: acls"), "{denied:#}");
@@ -76,6 +77,11 @@ async fn a_broker_that_ignores_its_acls_accepts_no_write_that_is_written_back_wh
     let rejected = produce_once(&target).await.unwrap_err();
     assert!(format!("{rejected:#}").contains("ignores the ACLs in its store"), "{rejected:#}");
     at_target.stop().await;
+}
+
+async fn link_to_open_target(estate: &RestrictedService) {
+    let accepting = request().allowing(Risk::OpenTarget);
+    assert_done(&estate.service.link("plan.yaml", &estate.plan, &accepting).await.unwrap().ended().await);
 }
 
 /// The client retries a retriable rejection until its timeout.
@@ -156,7 +162,7 @@ async fn a_restarted_broker_accepts_writes_while_an_unrestricted_source_is_away(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_write_back_after_a_failover_waits_if_the_broker_has_checked_no_producer() {
     let (brokers, estate) = Brokers::start(json!({ "authorizer": "none", "sources": {} })).await;
-    estate.succeeds(Command::Link).await;
+    link_to_open_target(&estate).await;
     let on_source = || estate.granted.iter().filter(|acl| acl.side == Side::Source);
     estate.remove(on_source()).await;
     let failover = request().allowing(Risk::SourceLost);
@@ -177,7 +183,7 @@ async fn a_broker_that_allows_everyone_forwards_writes_only_once_the_topic_has_a
     let on_topic =
         || estate.granted.iter().filter(|acl| (acl.side, acl.kind) == (Side::Target, ResourceType::Topic));
     estate.remove(on_topic()).await;
-    estate.succeeds(Command::Link).await;
+    link_to_open_target(&estate).await;
     let denied = estate.produce_as("ranker", folder, Side::Target).await.unwrap_err();
     assert!(format!("{denied:#}").contains("allow_everyone_if_no_acl_found"), "{denied:#}");
 

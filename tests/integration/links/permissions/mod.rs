@@ -5,6 +5,7 @@ mod applications;
 mod borrowed;
 mod changes;
 pub mod estate;
+mod exposure;
 pub mod migration;
 mod own_acls;
 mod passwords;

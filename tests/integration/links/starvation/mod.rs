@@ -80,6 +80,10 @@ async fn serve(folder: &Path, source: Value, target: Value) -> Arc<Service> {
 
 /// Each topic has ten records, of which the groups `audit` and `ranker` have consumed none.
 async fn link(service: &Arc<Service>, source: &Client) {
+    link_with(service, source, &request()).await;
+}
+
+async fn link_with(service: &Arc<Service>, source: &Client, linking: &Request) {
     for topic in TOPICS {
         create_topic(source, NewTopic::new(topic, 1)).await.unwrap();
         produce(source, &partition(topic), 10).await.unwrap();
@@ -91,7 +95,7 @@ async fn link(service: &Arc<Service>, source: &Client) {
          groups: [{{ name: audit, freshness_max: 1s }}, {{ name: ranker, pause_max: 20s, freshness_max: 1s }}]\n\
          gates: {{ lag_max: 10m, uncompared_max: 10m }}\n"
     );
-    done(service.link("plan.yaml", &plan, &request()).await.unwrap().ended().await);
+    done(service.link("plan.yaml", &plan, linking).await.unwrap().ended().await);
     done(service.diff(FAMILY, false, &request()).await.unwrap().ended().await);
 }
 
@@ -272,7 +276,7 @@ async fn a_rejected_login_is_found_although_the_connections_stay_open_and_its_fi
     let legacy =
         json!({ "bootstrap": at_source.address, "security": { "protocol": "SASL_PLAINTEXT", "sasl": sasl } });
     let service = serve(folder.path(), legacy, json!({ "bootstrap": target.address() })).await;
-    link(&service, &at_source.admin).await;
+    link_with(&service, &at_source.admin, &request().allowing(Risk::OpenTarget)).await;
     cut_over_ranker(&service).await;
 
     std::fs::write(&password, "outdated").unwrap();

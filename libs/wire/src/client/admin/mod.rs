@@ -8,6 +8,7 @@ mod configs;
 mod fan_out;
 mod group_offsets;
 mod groups;
+mod listeners;
 mod logged_commits;
 mod logged_producers;
 mod offsets_topic;
@@ -36,6 +37,7 @@ pub use groups::{
     CLAIM_GROUPS, GroupDescription, GroupListing, GroupMember, GroupType, StreamsMember, delete_groups,
     describe_groups, find_coordinator, group_operations, leave_group, list_groups,
 };
+pub use listeners::has_anonymous_listener;
 pub(super) use logged_commits::LoggedCommits;
 pub use logged_producers::{open_producers, recent_producers};
 pub use offsets_topic::{CommitRecord, OFFSETS_TOPIC, group_hash};

@@ -1,11 +1,12 @@
-//! Finds out whether a source accepts clients without a login.
+//! Finds out whether a cluster accepts clients without a login.
 
 use kafka_protocol::ResponseError;
-use towpath_wire::client::admin::{ConfigResource, describe_configs};
-use towpath_wire::client::{Client, ClientError};
+
+use super::{ConfigResource, describe_configs};
+use crate::client::{Client, ClientError};
 
 /// A cluster that does not show its listeners is assumed to have none for anonymous clients.
-pub(super) async fn has_anonymous_listener(client: &Client) -> Result<bool, ClientError> {
+pub async fn has_anonymous_listener(client: &Client) -> Result<bool, ClientError> {
     let broker = Vec::from_iter(client.brokers().first().map(|broker| ConfigResource::Broker(broker.id)));
     let is_permanent = |code: ResponseError| !code.is_retriable();
     let described = match describe_configs(client, &broker).await {
