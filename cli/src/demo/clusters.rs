@@ -248,6 +248,8 @@ impl Clusters {
 
     pub async fn create_topic(&self, topic: NewTopic) -> Result<()> {
         let failure = format!("cannot create topic {}", topic.name);
+        // The demo's target is on one disk, which the gate `durability` allows only for a topic with one replica.
+        let topic = NewTopic { replication_factor: 1, ..topic }.with_config("min.insync.replicas", "1");
         admin::create_topic(&self.source, topic).await.map(drop).context(failure)
     }
 

@@ -290,6 +290,13 @@ impl Setup<'_> {
         draft.notes.push(format!(
             "Applications reach the target at {address} with {protocol}. Its data is in ./{DATA}."
         ));
+        let replicas = self.inventory.topics.iter().map(|topic| topic.replication_factor).max().unwrap_or(1);
+        if replicas > 1 {
+            draft.notes.push(format!(
+                "The source keeps {replicas} replicas, so the producers can move only to a broker on a bucket. Before the first \
+                 start, set `store: s3://BUCKET/PREFIX` in broker.yaml and service.yaml."
+            ));
+        }
         let SecurityLines { listener, mut broker, service } = self.secure(draft)?;
         match self.defaults.creation {
             Some(TopicCreation { is_automatic, partitions }) => {

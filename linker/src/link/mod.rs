@@ -3,7 +3,7 @@
 pub mod access;
 pub(crate) mod agreements;
 pub(crate) mod alarms;
-mod configs;
+pub(crate) mod configs;
 pub mod context;
 pub(crate) mod failover;
 pub mod halt;

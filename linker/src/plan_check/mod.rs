@@ -57,6 +57,7 @@ use crate::link::access::permissions::{
     CheckedPermission, PermissionCheck, describe_missing, lacking, principal,
 };
 use crate::link::access::sync::{Compared, Sides, groups_and_sinks, is_on_source, password_alarm};
+use crate::link::configs::durability::observe_bundled_target;
 use crate::link::mirror_maker::{RecentMirrorMakers, hidden_flows, is_mirrored_to};
 use crate::link::offsets::forecast::{Forecast, can_fill};
 use crate::link::other_topics::Listings;
@@ -340,6 +341,14 @@ impl PlanChecker {
         }
         if !missing.iter().any(CheckedPermission::stops_link) {
             warnings.extend(capacity::warnings(plan, listed).boxed().await);
+        }
+        if !features.relies_on_replicas
+            && let Ok(observed) =
+                observe_bundled_target(&source.client, on_source, &target.client, &topics).boxed().await
+        {
+            warnings.extend(observed.disk.map(|disk| {
+                format!("the gate durability will block the producers, because the source has replicas, but {}; fix: {}", disk.cause(), disk.fix())
+            }));
         }
         warnings.extend(travelling);
         warnings.extend(adoptions);

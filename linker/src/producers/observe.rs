@@ -50,7 +50,7 @@ impl Producers {
         };
         if verb == MoveKind::Cutover {
             seen.differences = Box::pin(self.diff.known_differences()).await?;
-            seen.durability = Box::pin(link.topic_sync.configs.observe_durability(&topics)).await?;
+            seen.durability = Some(Box::pin(link.topic_sync.configs.observe_durability(&topics)).await?);
             let source = &link.source.client;
             let configs =
                 describe_topic_configs(source, &topics.iter().map(String::as_str).collect::<Vec<_>>()).await;

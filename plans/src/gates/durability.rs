@@ -84,7 +84,11 @@ pub struct TopicDurability {
 impl TopicDurability {
     /// How the target's replication is weaker than both the source's and the `accepted` one. `None` if a
     /// cluster did not describe the topic.
-    fn weaker_replication(&self, accepted: Option<&Replication>) -> Option<Weaknesses> {
+    fn weaker_replication(
+        &self,
+        accepted: Option<&Replication>,
+        disk: Option<LocalDisk>,
+    ) -> Option<Weaknesses> {
         let (source, target) = self.source.as_ref().zip(self.target.as_ref())?;
         let mut needed = source.replication();
         if let Some(accepted) = accepted {
@@ -99,20 +103,51 @@ impl TopicDurability {
             cleanup_policy: source.cleanup_policy.clone(),
             ..replication.into()
         };
-        Some(Weaknesses::of(&TopicDurability {
-            topic: self.topic.clone(),
-            source: Some(watched(needed, 0)),
-            target: Some(watched(target.replication(), target.lagging_replicas)),
-        }))
+        Some(Weaknesses::of(
+            &TopicDurability {
+                topic: self.topic.clone(),
+                source: Some(watched(needed, 0)),
+                target: Some(watched(target.replication(), target.lagging_replicas)),
+            },
+            disk,
+        ))
     }
 }
 
-/// The topics of a family whose target is a Kafka cluster.
+/// What the bundled broker keeps only on a local disk. Each of its topics then counts as one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalDisk {
+    Store,
+    /// The records that are acknowledged, but not uploaded yet.
+    Wal,
+}
+
+impl LocalDisk {
+    pub fn cause(self) -> &'static str {
+        match self {
+            LocalDisk::Store => "the broker's store is a folder on one disk",
+            LocalDisk::Wal => "the broker's write-ahead log is on one disk",
+        }
+    }
+
+    pub fn fix(self) -> &'static str {
+        match self {
+            LocalDisk::Store => {
+                "move the store to a bucket (docs/guides/backup.md#moving-a-folder-store-to-s3)"
+            }
+            LocalDisk::Wal => "restart the broker with `wal: object`, and without a folder as `wal_store`",
+        }
+    }
+}
+
+/// The topics of a family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DurabilityObserved {
     pub topics: Vec<TopicDurability>,
     /// The target's address.
     pub bootstrap: String,
+    /// Why the topics of a bundled target have one replica.
+    pub disk: Option<LocalDisk>,
 }
 
 /// The ways in which one target topic is weaker than its source topic, or may be.
@@ -127,7 +162,7 @@ struct Weaknesses {
 }
 
 impl Weaknesses {
-    fn of(observed: &TopicDurability) -> Weaknesses {
+    fn of(observed: &TopicDurability, disk: Option<LocalDisk>) -> Weaknesses {
         let topic = &observed.topic;
         let mut found = Weaknesses::default();
         let (Some(source), Some(target)) = (&observed.source, &observed.target) else {
@@ -137,7 +172,17 @@ impl Weaknesses {
             ));
             return found;
         };
-        if target.replicas < source.replicas {
+        if let Some(disk) = disk
+            && target.replicas < source.replicas
+        {
+            found.is_certain = true;
+            found.differences.push(format!(
+                "{}, but the source has {} replicas",
+                disk.cause(),
+                source.replicas
+            ));
+            found.steps.push(disk.fix().into());
+        } else if target.replicas < source.replicas {
             found.is_certain = true;
             found.differences.push(format!(
                 "{} instead of {}",
@@ -245,7 +290,7 @@ impl DurabilityObserved {
         let mut alarms = Vec::new();
         for observed in &self.topics {
             let topic = &observed.topic;
-            let Some(found) = observed.weaker_replication(accepted.get(topic)) else {
+            let Some(found) = observed.weaker_replication(accepted.get(topic), self.disk) else {
                 alarms.extend(
                     previous.iter().find(|alarm| alarm.subject.topic.as_ref() == Some(topic)).cloned(),
                 );
@@ -266,7 +311,8 @@ impl DurabilityObserved {
     }
 
     fn finding(&self) -> Finding {
-        let mut weak: Vec<_> = self.topics.iter().map(|it| (&it.topic, Weaknesses::of(it))).collect();
+        let mut weak: Vec<_> =
+            self.topics.iter().map(|it| (&it.topic, Weaknesses::of(it, self.disk))).collect();
         weak.retain(|(_, found)| !found.differences.is_empty());
         let observed =
             format!("{} of {}", self.topics.len() - weak.len(), format_count(self.topics.len(), "topic"));
@@ -282,6 +328,8 @@ impl DurabilityObserved {
         if weak.len() > LISTED_MAX {
             listed.push(format!("and {}", format_count(weak.len() - LISTED_MAX, "more topic")));
         }
+        // All topics of a bundled target have the same fix.
+        fixes.dedup();
         let listed = listed.join(", ");
         let fix = format!("{}; or pass --accept durability", fixes.join("; "));
         let finding = if weak.iter().any(|(_, found)| found.is_certain) {
@@ -313,7 +361,7 @@ mod tests {
 
     fn gate(target: Option<Durability>) -> Gate {
         let topics = vec![TopicDurability { topic: "views".into(), source: Some(source()), target }];
-        DurabilityObserved { topics, bootstrap: "modern:9092".into() }.gate()
+        DurabilityObserved { topics, bootstrap: "modern:9092".into(), disk: None }.gate()
     }
 
     #[test]
@@ -342,7 +390,7 @@ mod tests {
         let causes = |target: Durability, since: &mut BTreeMap<String, Duration>, now| {
             let topics =
                 vec![TopicDurability { topic: "views".into(), source: Some(source()), target: Some(target) }];
-            let mut observed = DurabilityObserved { topics, bootstrap: "modern:9092".into() };
+            let mut observed = DurabilityObserved { topics, bootstrap: "modern:9092".into(), disk: None };
             observed.disregard_brief_lag(since, now);
             observed.alarms(&BTreeMap::new(), &[]).into_iter().map(|alarm| alarm.cause).collect::<String>()
         };

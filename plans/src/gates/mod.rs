@@ -36,7 +36,7 @@ pub use application::{ApplicationObserved, HeldProducers, StreamsObserved, TwoWa
 pub use capacity::{CapacityForecast, CapacityObserved, KAFKAJS_FIX, ProducerLoad, TargetWal};
 pub use consumers::UnsupportedGroup;
 pub use dirty_reads::DirtyReadObserved;
-pub use durability::{Durability, DurabilityObserved, Replication, TopicDurability};
+pub use durability::{Durability, DurabilityObserved, LocalDisk, Replication, TopicDurability};
 pub use evaluate::{DEFAULT_REBALANCE_DELAY_MS, GateContext, evaluate};
 pub use observe::{
     AccessObserved, ClockSkewObserved, DiffObserved, LagObserved, MemberlessObserved, MembersObserved,
@@ -383,13 +383,14 @@ pub enum GateName {
     /// Checks that each topic is as durable on the target as on the source. The gate is inconclusive if the
     /// target does not report a config that the comparison needs.
     ///
-    /// - Applies to: producer cutover to a Kafka cluster.
+    /// - Applies to: producer cutover. `complete` checks the replication again.
     /// - Limit: the replicas, the in-sync replicas, `min.insync.replicas`, `max.message.bytes` and the
     ///   retention, also of tombstones and before compaction, are at least the source's. The target adds no
     ///   cleanup policy and no unclean leader elections. A tiered topic without compaction is also tiered on
-    ///   the target.
+    ///   the target. A bundled broker whose store or write-ahead log is on a local disk counts as one replica.
     /// - Fix: Add replicas with `kafka-reassign-partitions.sh`, enable tiered storage, or run the
-    ///   `kafka-configs.sh` commands that the gate prints. `--accept durability` overrides this gate.
+    ///   `kafka-configs.sh` commands that the gate prints. Give the bundled broker a bucket, with `wal: object`.
+    ///   `--accept durability` overrides this gate.
     Durability,
 }
 

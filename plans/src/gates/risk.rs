@@ -118,7 +118,7 @@ pub const RISKS: &[RiskSpec] = &[
         consequence: "a producer may fall behind on the target, until its sends block or expire" },
     RiskSpec { risk: Risk::Kafkajs, name: "kafkajs", value: None, gate: Some(GateName::Kafkajs), commands: &[CutoverProducers],
         consequence: "a KafkaJS send that spans brokers may lose records when a broker fails" },
-    RiskSpec { risk: Risk::Durability, name: "durability", value: None, gate: Some(GateName::Durability), commands: &[CutoverProducers],
+    RiskSpec { risk: Risk::Durability, name: "durability", value: None, gate: Some(GateName::Durability), commands: &[CutoverProducers, Complete],
         consequence: "the target may lose or delete records that the source would have kept" },
     RiskSpec { risk: Risk::Strays, name: "strays", value: None, gate: None, commands: &[Complete, Cancel],
         consequence: "direct writes remain only on the cluster that received them" },

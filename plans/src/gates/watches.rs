@@ -45,7 +45,9 @@ impl Watch {
                 A::ChangeNotFollowed,
                 A::ShortDeleteRetention,
             ]),
-            G::Durability => Watched(&[A::DurabilityReduced, A::RetentionChanged]),
+            G::Durability => {
+                PartlyWatched(&[A::DurabilityReduced, A::RetentionChanged], "the store of the bundled broker")
+            }
             G::OpenFiles => Watched(&[A::OpenFiles]),
             G::Access => PartlyWatched(
                 &[A::AccessRemoved, A::AccessNotCopied, A::ChangeNotFollowed],

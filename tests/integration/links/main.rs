@@ -8,6 +8,7 @@ mod discovery;
 mod distant_move;
 mod doctor;
 mod dual_writes;
+mod durability;
 mod evidence_size;
 mod failover;
 mod http_api;

@@ -95,14 +95,10 @@ impl Site {
     }
 
     async fn back_up(&self, name: &str) {
-        self.back_up_to_disk(name, false).await;
-    }
-
-    async fn back_up_to_disk(&self, name: &str, shares_disk: bool) {
         let options = BackupOptions {
             name: name.into(),
             keep: Some(Duration::ZERO),
-            shares_disk,
+            shares_disk: false,
             progress: watch::Sender::default(),
         };
         backup::create(&self.location("original").await, &self.location("backups").await, options)
@@ -239,26 +235,10 @@ async fn no_service_writes_back_from_a_restored_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn complete_warns_of_a_folder_without_a_backup_and_its_evidence_survives_a_restore() {
+async fn the_evidence_of_a_completion_survives_a_restore() {
     let (site, target, service) = Box::pin(Site::in_migration()).await;
     cut_over_producers(&service).await;
-    let warns = async |dry_run| {
-        let mut request = request().allowing(Risk::NoStop);
-        request.dry_run = dry_run;
-        let completed = done(service.complete_family(FAMILY, &request).await).await;
-        completed.steps.iter().any(|step| step.text.contains("one machine's disk"))
-    };
-    assert!(warns(true).await);
-    site.back_up_to_disk("beside", true).await;
-    let has_backup = async || {
-        let status = client(&target).await.describe_brokers().await.unwrap().status.unwrap();
-        status.store.unwrap().backup_age_ms.is_some()
-    };
-    until("the broker to know of the backup", has_backup).await;
-    assert!(warns(true).await);
-    site.back_up("first").await;
-    until("the broker to know of the backup", async || !warns(true).await).await;
-    assert!(!warns(false).await);
+    done(service.complete_family(FAMILY, &request()).await).await;
 
     let evidence = service.evidence_lines(FAMILY).await.unwrap();
     site.back_up_and_restore().await;

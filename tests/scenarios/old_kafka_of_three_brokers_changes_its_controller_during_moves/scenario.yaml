@@ -39,7 +39,7 @@ steps:
         - await_acked: { load: load, more: 100 }
   - stop: service
   - environment: { of: service, set: { TOWPATH_FAILPOINT: "stop:producers:cutover:switched" } }
-  - for_each: { name: move, in: ["cutover views --producers --accept-direct"], steps: *interrupted }
+  - for_each: { name: move, in: ["cutover views --producers --accept-direct --accept durability"], steps: *interrupted }
   - stop: service
   - environment: { of: service, set: { TOWPATH_FAILPOINT: "stop:producers:rollback:switched" } }
   - for_each: { name: move, in: ["rollback views --producers"], steps: *interrupted }

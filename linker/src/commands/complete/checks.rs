@@ -22,7 +22,6 @@ use towpath_wire::client::Capability;
 use super::omitted::omitted_notes;
 use super::overrides::override_notes;
 use super::retention::check_target_retains;
-use super::single_disk::single_disk_warning;
 use crate::family::Running;
 use crate::link::start::whole::check_whole_topics;
 use crate::tables::Tables;
@@ -139,7 +138,7 @@ impl Checks<'_> {
             let topics = Vec::from_iter(link.mirror.topics());
             found.notes.extend(override_notes(Some(&link.source), &link.target, &topics).await);
         }
-        found.notes.extend(Box::pin(single_disk_warning(&link.target)).await);
+        found.add(Box::pin(self.running.producers.check_durability(self.request)).await);
         found.notes.extend(self.running.producers.durability_alarms().iter().map(|alarm| alarm.sentence()));
         match Box::pin(self.running.link.topic_sync.retention.only_copy_notes()).await {
             Ok(notes) => found.notes.extend(notes),

@@ -6,7 +6,6 @@ mod omitted;
 mod overrides;
 mod readers;
 mod retention;
-mod single_disk;
 pub(super) mod source_lost;
 mod when_ready;
 

@@ -25,8 +25,8 @@ use towpath_wire::client::{Client, ClientConfig, TopicPartition};
 use super::checks::has_moved;
 use super::completed_outcome;
 use super::overrides::override_notes;
-use super::single_disk::single_disk_warning;
 use crate::commands::tables::move_tables;
+use crate::link::configs::durability::local_disk;
 use crate::producers::failover::supports_failover;
 use crate::runner::{self, requested};
 use crate::service::Service;
@@ -145,7 +145,15 @@ impl SourceLost<'_> {
             notes.extend(hanging_transactions(&target, &partitions).await?);
         }
         notes.extend(override_notes(None, &target, &topics).await);
-        notes.extend(Box::pin(single_disk_warning(&target)).await);
+        // The source's copy is gone already, so blocking the command would protect nothing.
+        if let Ok(Some(disk)) = Box::pin(local_disk(&target.client, Side::Target)).await {
+            notes.push(format!(
+                "warning: {} has the only copy of the records, and {}; fix: {}",
+                plan.target,
+                disk.cause(),
+                disk.fix()
+            ));
+        }
         notes.iter().for_each(|note| operation.step(None, note));
         if let Some(blocked) = move_tables(service, family, Side::Target, request, operation).await {
             return Ok(blocked);

@@ -1,5 +1,5 @@
 //! Makes the topics of a Kafka target as durable as the source's, and observes both sides for the gate
-//! `durability`.
+//! `durability`. The bundled broker has no replicas, so its store decides.
 //!
 //! The link never weakens a default of the target, and keeps the values that an operator has set on a target
 //! topic.
@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 
 use towpath_linker_base::error::{LinkerError, Side};
-use towpath_plans::gates::{Durability, DurabilityObserved, TopicDurability};
-use towpath_wire::client::TopicMetadata;
+use towpath_plans::gates::{Durability, DurabilityObserved, LocalDisk, TopicDurability};
 use towpath_wire::client::admin::{ConfigSource, NewTopic, TopicDefaults, describe_topic_configs};
+use towpath_wire::client::{Client, ClusterMetadata, To, TopicMetadata};
+use towpath_wire::private::{INSPECT_STORE, InspectStoreRequest};
 
 use crate::link::configs::settings::{Configs, MIN_IN_SYNC, TIERING, UNCLEAN_ELECTIONS, is_tiered, value};
 use crate::link::configs::sync::ConfigSync;
@@ -127,17 +128,80 @@ fn durability(replicas: usize, configs: &Configs) -> Durability {
     }
 }
 
+/// What a bundled broker keeps only on a local disk. `None` if everything is in buckets, and for a Kafka cluster.
+///
+/// # Errors
+/// The broker does not describe its store.
+pub(crate) async fn local_disk(client: &Client, side: Side) -> Result<Option<LocalDisk>, LinkerError> {
+    if !client.supports(INSPECT_STORE, 0) {
+        return Ok(None);
+    }
+    let failed = || LinkerError::cluster(side, "describe the store");
+    let undescribed = || LinkerError::Answer {
+        side,
+        problem: "the broker has not described its store".into(),
+        fix: "check `towpath broker status`, and that `link_principals` has the service's principal".into(),
+    };
+    let inspected = client.inspect_store(&To::Any, &InspectStoreRequest::Count).await.map_err(failed())?;
+    if inspected.counters.ok_or_else(undescribed)?.is_folder {
+        return Ok(Some(LocalDisk::Store));
+    }
+    let status = client.describe_brokers().await.map_err(failed())?.status.ok_or_else(undescribed)?;
+    let has_local_wal = status.brokers.iter().any(|broker| match &broker.wal {
+        Some(wal) => wal.store.as_ref().is_some_and(|url| url.starts_with("file:")),
+        // The responding broker may not have reached the others.
+        None => broker.id == status.reported_by,
+    });
+    Ok(has_local_wal.then_some(LocalDisk::Wal))
+}
+
+/// Compares `topics` with a bundled target. `on_source` is the source's metadata.
+///
+/// # Errors
+/// The target does not describe its store.
+pub(crate) async fn observe_bundled_target(
+    source: &Client,
+    on_source: &ClusterMetadata,
+    target: &Client,
+    topics: &[String],
+) -> Result<DurabilityObserved, LinkerError> {
+    // The factor that a bundled source reports has no effect, but it is all that a source shows without `link_principals`.
+    let mut bundled_replicas = None;
+    if source.supports(INSPECT_STORE, 0)
+        && let Ok(disk) = local_disk(source, Side::Source).await
+    {
+        bundled_replicas = Some(if disk.is_some() { 1 } else { USUAL_REPLICAS });
+    }
+    let source_replicas = |name: &String| {
+        let topic = on_source.topics.get(name).filter(|topic| topic.error.is_none())?;
+        Some(bundled_replicas.unwrap_or_else(|| replicas(topic)))
+    };
+    let mut disk = None;
+    if topics.iter().any(|name| source_replicas(name) != Some(1)) {
+        disk = local_disk(target, Side::Target).await?;
+    }
+    let with = |replicas| Durability { replicas, ..Durability::default() };
+    let topics = topics.iter().map(|name| TopicDurability {
+        topic: name.clone(),
+        source: source_replicas(name).map(with),
+        target: if disk.is_some() { Some(with(1)) } else { source_replicas(name).map(with) },
+    });
+    Ok(DurabilityObserved { topics: topics.collect(), bootstrap: target.config().bootstrap.join(","), disk })
+}
+
 impl ConfigSync {
-    /// Describes `topics` on both clusters. `None` if the target does not rely on replicas.
+    /// Describes `topics` on both clusters.
     ///
     /// # Errors
     /// A cluster does not respond.
-    pub async fn observe_durability(
-        &self,
-        topics: &[String],
-    ) -> Result<Option<DurabilityObserved>, LinkerError> {
+    pub async fn observe_durability(&self, topics: &[String]) -> Result<DurabilityObserved, LinkerError> {
         if !self.mirror.features.relies_on_replicas {
-            return Ok(None);
+            let (source, target) = (&self.mirror.source, &self.mirror.target);
+            let on_source = source
+                .metadata(topics)
+                .await
+                .map_err(LinkerError::cluster(Side::Source, "look up topics"))?;
+            return Box::pin(observe_bundled_target(source, &on_source, target, topics)).await;
         }
         let mut source = self.durability_on(Side::Source, topics).await?;
         let mut target = self.durability_on(Side::Target, topics).await?;
@@ -147,7 +211,7 @@ impl ConfigSync {
             target: target.remove(topic),
         });
         let bootstrap = self.mirror.target.config().bootstrap.join(",");
-        Ok(Some(DurabilityObserved { topics: topics.collect(), bootstrap }))
+        Ok(DurabilityObserved { topics: topics.collect(), bootstrap, disk: None })
     }
 
     async fn durability_on(

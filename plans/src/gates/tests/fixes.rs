@@ -216,7 +216,7 @@ fn replicate(world: &mut World, target_replicas: usize) {
     let with = |replicas| Some(Durability { replicas, ..Default::default() });
     let topics =
         vec![TopicDurability { topic: "views".into(), source: with(3), target: with(target_replicas) }];
-    world.producers.durability = Some(DurabilityObserved { topics, bootstrap: String::new() });
+    world.producers.durability = Some(DurabilityObserved { topics, bootstrap: String::new(), disk: None });
 }
 
 fn writing(world: &mut World, output: OutputObserved) {
