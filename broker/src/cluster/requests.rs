@@ -49,6 +49,7 @@ pub enum PeerRequest {
     },
     TopicUse(towpath_wire::private::TopicUseRequest),
     FamilyClaims(Vec<towpath_wire::private::FamilyClaim>),
+    SourceOffsets(Vec<towpath_wire::private::SourceOffsets>),
     /// Which partitions of the topic with this ID have no records.
     EmptyPartitions(uuid::Uuid),
     /// Of the topics with these IDs, for the lag of groups.
@@ -92,6 +93,7 @@ impl PeerRequest {
             PeerRequest::LinkFailOver { .. } => (Lane::Exclusive, 3),
             PeerRequest::TopicUse(_) | PeerRequest::EmptyPartitions(_) => (Lane::Exclusive, 3),
             PeerRequest::ForwardedGroup(_) | PeerRequest::FamilyClaims(_) => (Lane::Exclusive, 3),
+            PeerRequest::SourceOffsets(_) => (Lane::Exclusive, 1),
             PeerRequest::Commit(_) => (Lane::Exclusive, 1),
             PeerRequest::BackupCut { step: Step::Finish, .. } => (Lane::Exclusive, 100),
             PeerRequest::Forward(_) | PeerRequest::BackupCut { .. } => (Lane::Exclusive, 15),

@@ -8,6 +8,7 @@
 
 mod owners;
 mod table;
+mod unknown_groups;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +26,10 @@ use towpath_wire::private::{FamilyClaim, FamilyOwner, TimedUse, TopicUse, TopicU
 
 pub use self::owners::agreed_owners;
 use self::table::{Rank, Table};
+pub use self::unknown_groups::UnknownGroups;
 use crate::client::ClientContext;
 use crate::jobs::Job;
-use crate::metadata::{Image, Metadata, validate_topic_name};
+use crate::metadata::{Image, Metadata, MirrorState, validate_topic_name};
 
 const SAVES_APART: Duration = Duration::from_secs(2);
 const LAST_SAVE_MAX: Duration = Duration::from_secs(2);
@@ -36,6 +38,7 @@ const LOAD_MAX: Duration = Duration::from_secs(30);
 const TEXT_CHARS_MAX: usize = 255;
 
 pub struct TopicUses {
+    pub unknown_groups: UnknownGroups,
     table: Mutex<Table>,
     changed: Notify,
     node_id: i32,
@@ -51,8 +54,15 @@ impl TopicUses {
         metadata: Metadata,
         env: Env,
     ) -> Result<Arc<TopicUses>, Problem> {
-        let uses =
-            TopicUses { table: Mutex::default(), changed: Notify::new(), node_id, store, metadata, env };
+        let uses = TopicUses {
+            unknown_groups: UnknownGroups::new(env.clone()),
+            table: Mutex::default(),
+            changed: Notify::new(),
+            node_id,
+            store,
+            metadata,
+            env,
+        };
         if uses.has_links() {
             let load = || async { uses.load(node_id).await.map_err(Failure::Transient) };
             let mut table = retry(&uses.env, RetryPolicy::within(LOAD_MAX), load).await?;
@@ -138,6 +148,23 @@ impl TopicUses {
             self.changed.notify_one();
         }
         table.owners.report(family, now_ms)
+    }
+
+    /// The claim on the family of a mirror topic.
+    pub fn claim_on(&self, mirror: &MirrorState) -> Option<FamilyClaim> {
+        self.table.lock().owners.get(&mirror.link, &mirror.source_cluster_id).cloned()
+    }
+
+    /// Applies releases that other brokers have received. A release never replaces a later term.
+    pub fn learn_releases(&self, released: &[FamilyClaim]) {
+        let mut missed = released.to_vec();
+        let table = self.table.lock();
+        missed.retain(|claim| {
+            let known = table.owners.get(&claim.family, &claim.source_cluster_id);
+            known.is_none_or(|known| !known.is_released)
+        });
+        drop(table);
+        self.claim(&missed, None);
     }
 
     /// The saved evidence of a broker that does not respond.

@@ -69,6 +69,10 @@ impl Owners {
         before.is_none_or(|before| FamilyClaim { process: claim.process.clone(), ..before.claim } != *claim)
     }
 
+    pub fn get(&self, family: &str, source_cluster_id: &str) -> Option<&FamilyClaim> {
+        self.by_family.get(&(family.to_owned(), source_cluster_id.to_owned())).map(|owner| &owner.claim)
+    }
+
     /// Whether this client ID may be that of a linking service.
     pub fn may_use(&self, client_id: &str) -> bool {
         self.client_ids.iter().any(|own| client_id.starts_with(own.as_str()))

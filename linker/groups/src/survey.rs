@@ -206,6 +206,12 @@ impl GroupSurvey {
         self.latest.read().groups.contains_key(group)
     }
 
+    /// Whether the groups have been listed, and this one was not among them.
+    pub fn lacks(&self, group: &str) -> bool {
+        let latest = self.latest.read();
+        latest.at_ms.is_some() && !latest.groups.contains_key(group)
+    }
+
     /// All groups, sorted.
     pub fn names(&self) -> Vec<String> {
         self.latest.read().groups.keys().cloned().collect()
@@ -377,7 +383,7 @@ impl SurveyedGroup {
 
 /// Without Describe on the cluster, ListGroups succeeds and omits the groups that the caller may not
 /// describe.
-async fn lists_all_groups(client: &Client) -> Result<bool, ClientError> {
+pub async fn lists_all_groups(client: &Client) -> Result<bool, ClientError> {
     /// The cluster does not report authorized operations (KIP-430).
     const NOT_REPORTED: i32 = i32::MIN;
     let request = DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);

@@ -48,6 +48,7 @@ impl Cancel<'_> {
         for mover in running.movers.values() {
             mover.check_none_held().await?;
         }
+        running.check_no_unplanned_group_waits()?;
         for reader in service
             .families
             .readers_of(&link.plan)

@@ -20,7 +20,7 @@ impl Running {
         raised.extend(open_files);
         raised.extend(self.switch_alarms());
         raised.extend(self.own_address_alarms());
-        raised.extend(self.unplanned_alarm());
+        raised.extend(self.unplanned_alarms());
         raised.extend(self.migration_alarm());
         raised.extend(self.scorecard_alarms());
         raised.extend(link.alarms());

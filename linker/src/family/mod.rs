@@ -59,6 +59,8 @@ pub struct Running {
     pub(crate) survey: Arc<GroupSurvey>,
     /// The groups outside any plan that had members on the target at the latest survey.
     pub(crate) unplanned_on_target: parking_lot::Mutex<Vec<String>>,
+    /// The groups outside any plan that the bundled broker holds.
+    pub(crate) unplanned_waiting: parking_lot::Mutex<BTreeMap<String, unplanned::Waiting>>,
     /// What the armed moves last found to block each part. A part has no entry until its gates have been evaluated.
     pub(crate) blockers: parking_lot::Mutex<BTreeMap<Part, Vec<Wait>>>,
     /// The groups that a migration is rolling back to their instances. Until the migration has journaled that it may

@@ -127,6 +127,7 @@ impl Supervisor {
     /// Starts the families of the journal, and the tasks that serve all of them.
     pub fn spawn_tasks(self: &Arc<Self>) {
         self.surveys.survey_sources();
+        self.surveys.resolve_unknown_groups();
         self.surveys.watch_starvation();
         self.start_recorded();
         self.claims.keep_claims();

@@ -229,6 +229,7 @@ impl Supervisor {
             blockers: parking_lot::Mutex::default(),
             returning: parking_lot::Mutex::default(),
             survey: self.surveys.of(&link.source.name),
+            unplanned_waiting: parking_lot::Mutex::default(),
             unplanned_on_target: parking_lot::Mutex::default(),
             link,
             diff,

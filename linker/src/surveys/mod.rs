@@ -1,6 +1,8 @@
 //! Runs the observations that all families share: the survey of each source's groups, and the check for
 //! starving groups.
 
+mod unknown_groups;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +70,17 @@ impl Surveys {
         }
     }
 
+    /// Reports to each target which of its waiting groups may start, in a task of its own.
+    pub(crate) fn resolve_unknown_groups(self: &Arc<Self>) {
+        for cluster in self.config.clusters.keys() {
+            let (surveys, cluster) = (self.clone(), cluster.clone());
+            self.tasks.spawn(async move {
+                let resolving = unknown_groups::resolve_queries(&surveys.families, &cluster, &surveys.env);
+                surveys.tasks.stop().run_until_cancelled(resolving).await;
+            });
+        }
+    }
+
     /// Checks the groups of all running families, in one task.
     pub(crate) fn watch_starvation(self: &Arc<Self>) {
         let surveys = self.clone();
@@ -85,7 +98,8 @@ impl Surveys {
         }
     }
 
-    /// An owner may redeploy a group that no plan names. The target then neither holds nor forwards it.
+    /// An owner may redeploy a group that no plan names. The target holds it only if it is the bundled broker, and
+    /// lacks offsets that the source has.
     async fn find_unplanned_on_targets(&self, source: &str) {
         let families = self.families.running();
         let mut planned: BTreeSet<String> = BTreeSet::new();

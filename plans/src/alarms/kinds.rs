@@ -181,7 +181,7 @@ alarm_kinds! {
     UnlinkedClients "unlinked_clients" Critical, Nothing, Resolved;
     "The applications' bootstrap name leads to the target, but some topics or groups are in no linked plan."
     UnplannedGroups "unplanned_groups" Critical, Migration, Resolved, harms_records: true;
-    "Groups that no plan moves run on both clusters."
+    "Groups that no plan moves run on both clusters, or wait on the bundled broker."
     DuplicateProducer "duplicate_producer" Critical, Migration, Resolved, harms_records: true;
     "Two instances of a transactional producer write at the same time, one through each cluster."
     AccessRemoved "access_removed" Critical, Migration, After(5 * MINUTE_MS);

@@ -127,7 +127,7 @@ pub const RISKS: &[RiskSpec] = &[
     RiskSpec { risk: Risk::NoStop, name: "no-stop", value: None, gate: None, commands: &[Complete, CompleteGroup],
         consequence: "no deny ACL stops clients on the source, which blocks no command" },
     RiskSpec { risk: Risk::Unplanned, name: "unplanned", value: Some("GROUP"), gate: None, commands: &[Complete],
-        consequence: "group GROUP receives no more records" },
+        consequence: "group GROUP receives no more records, and has no offsets on the target" },
     RiskSpec { risk: Risk::Unlisted, name: "unlisted", value: None, gate: None, commands: &[Complete],
         consequence: "groups that cannot be listed may remain on the source" },
     RiskSpec { risk: Risk::Reader, name: "reader", value: Some("PRINCIPAL"), gate: None, commands: &[Complete],

@@ -31,7 +31,7 @@ pub async fn run() {
     sleep(OBSERVED_MS).await;
     let rollback = requests_per_group(MoveKind::Rollback).await;
     // On a Kafka target, Towpath is also a member of each group there.
-    let limit = if ESTATE.target == Target::Bundled { 31 } else { 44 };
+    let limit = if ESTATE.target == Target::Bundled { 30 } else { 44 };
     assert!(cutover <= limit && rollback <= limit, "{cutover} and {rollback} requests for each group");
 }
 
@@ -51,16 +51,17 @@ async fn requests_per_group(verb: MoveKind) -> u64 {
     requests.values().sum::<u64>().div_ceil(GROUPS)
 }
 
-fn assert_few_requests(target: Target) {
-    Runner::new(&format!("{LargeCutover:?},{target:?},Single,Commands"), "").assert_pass(0..1);
+fn assert_few_requests(choices: &str) {
+    Runner::new(&format!("{LargeCutover:?},{choices},Single,Commands"), "").assert_pass(0..1);
 }
 
 #[test]
 fn a_large_cutover_to_the_bundled_broker_needs_few_requests_for_each_group() {
-    assert_few_requests(Target::Bundled);
+    // An initial rebalance delay of 0, because a longer one adds periodic polls whose number varies with the timing.
+    assert_few_requests("Bundled,0");
 }
 
 #[test]
 fn a_large_cutover_to_kafka_needs_few_requests_for_each_group() {
-    assert_few_requests(Target::Kafka);
+    assert_few_requests("Kafka");
 }

@@ -49,6 +49,7 @@ mod slow_members;
 mod storage;
 mod threads;
 mod topics;
+mod unknown_groups;
 mod weeks;
 mod worker_cases;
 mod worker_faults;

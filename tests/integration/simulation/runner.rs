@@ -120,6 +120,8 @@ pub fn run_in_this_process() -> ! {
             crate::large_cutover::run().boxed()
         } else if crate::many_partitions::is_selected() {
             crate::many_partitions::run().boxed()
+        } else if crate::unknown_groups::is_selected() {
+            crate::unknown_groups::run().boxed()
         } else if advice::is_selected() {
             advice::run().boxed()
         } else if agenda::is_active() {

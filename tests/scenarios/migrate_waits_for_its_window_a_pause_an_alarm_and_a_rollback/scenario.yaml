@@ -22,7 +22,7 @@ steps:
   - *ranker_stays
   - consume: { on: legacy, topics: [views], as: f1, group: forgotten }
   - consume: { on: target, topics: [views], as: f2, group: forgotten }
-  - towpath: { run: "status views", within_s: 30, says: ["to resolve an alarm: groups outside the plan run on both clusters"] }
+  - towpath: { run: "status views", within_s: 30, says: ["to resolve an alarm: groups outside the plan"] }
   - towpath: { run: "migrate views --resume" }
   - *ranker_stays
   - stop_consumer: { name: f2 }

@@ -26,7 +26,7 @@ steps:
   - stop_consumer: { name: t1 }
   - consume: { on: legacy, topics: [views], as: old, group: forgotten, go_on: true }
   - consume: { on: target, topics: [views], as: new, group: forgotten }
-  - towpath: { run: "status views", within_s: 30, says: ["may process each record twice: forgotten"] }
+  - towpath: { run: "status views", within_s: 30, says: ["groups outside the plan", ": forgotten"] }
   - stop: legacy
   - shell: { run: "echo '{ producer_ids_from_zero: true, authorizer: acls, super_users: [\"User:ANONYMOUS\"] }' > legacy.yaml" }
   - start: legacy

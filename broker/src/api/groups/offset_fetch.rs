@@ -12,6 +12,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use super::unknown_group;
 use crate::acl::{Operation, Resource};
 use crate::api::repeats::{merge, retain_first_partitions};
 use crate::api::topics::topic_name;
@@ -106,7 +107,11 @@ async fn fetch(
     {
         return Ok(Fetched { topics: found.topics, refused, unstable: found.unstable });
     }
-    Ok(Fetched { topics: broker.groups.fetch(ctx, group, Some(shown)).await?, refused, unstable })
+    Ok(Fetched {
+        topics: Box::pin(unknown_group::fetch(broker, ctx, group, shown)).await?,
+        refused,
+        unstable,
+    })
 }
 
 async fn fetch_group(

@@ -69,6 +69,9 @@ async fn handle(
         PeerRequest::HighWatermarks(topic_ids) => {
             return Ok(encode_response(&broker.partitions.high_watermarks(&topic_ids)));
         }
+        PeerRequest::SourceOffsets(results) => {
+            return Ok(encode_response(&broker.topic_uses.unknown_groups.exchange(&results)));
+        }
         PeerRequest::Commit(entries) => {
             return Ok(encode_response(&cluster.append_in_batch(entries.bytes().unwrap_or_default()).await));
         }

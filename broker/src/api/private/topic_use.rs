@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError;
 use towpath_wire::private::{
-    FamilyOwner, LinkGroupError, TimedUse, TopicUse, TopicUseRequest, TopicUseResponse,
+    FamilyOwner, LinkGroupError, OffsetsQuery, TimedUse, TopicUse, TopicUseRequest, TopicUseResponse,
 };
 
 use crate::cluster::PeerRequest;
@@ -13,6 +13,13 @@ use crate::state::BrokerState;
 use crate::topic_use::agreed_owners;
 
 pub async fn handle(broker: &BrokerState, request: TopicUseRequest) -> TopicUseResponse {
+    if let Some(results) = &request.source_offsets {
+        let mut offsets_queries = broker.topic_uses.unknown_groups.exchange(results);
+        let others =
+            broker.call_others::<Vec<OffsetsQuery>>(PeerRequest::SourceOffsets(results.clone())).await;
+        offsets_queries.extend(others.into_values().flatten());
+        return TopicUseResponse { offsets_queries, ..TopicUseResponse::default() };
+    }
     if let Some(claims) = &request.claims {
         broker.forwarding.claimed_by(claims);
         let mut reports = broker.topic_uses.claim(claims, request.family.as_deref());
@@ -48,6 +55,7 @@ pub async fn handle(broker: &BrokerState, request: TopicUseRequest) -> TopicUseR
     TopicUseResponse {
         error: None,
         owners: Vec::new(),
+        offsets_queries: Vec::new(),
         uses: latest.into_iter().map(|(what, age_ms)| TimedUse { what, age_ms }).collect(),
         forwards_as: broker.forwarding.source(&request.source_cluster_id).ok().and_then(|it| it.principal()),
     }

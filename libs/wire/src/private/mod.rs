@@ -37,8 +37,8 @@ pub use mirror_append::{
     MirrorAppendTopic, MirrorAppendTopicResponse,
 };
 pub use topic_use::{
-    ADOPTING, FamilyClaim, FamilyOwner, FamilyTerm, MIRROR_MAKER_PRODUCER, Reservation, ServiceProcess,
-    TimedUse, TopicUse, TopicUseRequest, TopicUseResponse,
+    ADOPTING, FamilyClaim, FamilyOwner, FamilyTerm, MIRROR_MAKER_PRODUCER, OffsetsQuery, QUERY_LIFETIME,
+    Reservation, ServiceProcess, SourceOffsets, TimedUse, TopicUse, TopicUseRequest, TopicUseResponse,
 };
 
 /// API key of [`MirrorAppendRequest`], far above the keys that Kafka assigns.

@@ -1,7 +1,8 @@
-//! TopicUse: which topics clients have requested, which of their writes were rejected, and which linking
-//! service owns each family. Encoded as LinkGroup is.
+//! TopicUse: which topics clients have requested, which of their writes were rejected, which groups wait for
+//! a check of the source, and which linking service owns each family. Encoded as LinkGroup is.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,6 +16,8 @@ use super::{LinkGroupError, PrivateError};
 pub const ADOPTING: &str = "adopting";
 /// How the client IDs begin with which a dedicated MirrorMaker 2 cluster produces.
 pub const MIRROR_MAKER_PRODUCER: &str = "connector-producer-MirrorSourceConnector-";
+/// How long a broker keeps an [`OffsetsQuery`] and its result.
+pub const QUERY_LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -28,6 +31,29 @@ pub struct TopicUseRequest {
     pub claims: Option<Vec<FamilyClaim>>,
     /// With `claims`, only the owner of this family is wanted. Older brokers return all owners.
     pub family: Option<String>,
+    /// The results of earlier queries. If set, all other fields are ignored, and the response has only
+    /// `offsets_queries`.
+    pub source_offsets: Option<Vec<SourceOffsets>>,
+}
+
+/// A group that no link has declared waits for its offsets in a mirror topic, and the broker has none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffsetsQuery {
+    pub id: Uuid,
+    pub group: String,
+    pub topic: String,
+    pub link: String,
+    pub source_cluster_id: String,
+    /// The partitions that consumers have requested so far.
+    pub partitions: BTreeSet<i32>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceOffsets {
+    pub query_id: Uuid,
+    /// All partitions of the topic for which the group has an offset on the source. `None` if the service cannot
+    /// find out.
+    pub committed: Option<BTreeSet<i32>>,
 }
 
 /// The time for which one journal has a family: from `link` until the link ends, or another service takes it
@@ -118,6 +144,8 @@ pub struct TopicUseResponse {
     /// The broker's principal on the source, whose ACLs are not those of an application.
     pub forwards_as: Option<String>,
     pub owners: Vec<FamilyOwner>,
+    /// The queries that have no result yet.
+    pub offsets_queries: Vec<OffsetsQuery>,
 }
 
 /// A client's request for a topic's metadata or creation, or its rejected write.

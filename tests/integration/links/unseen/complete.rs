@@ -21,12 +21,12 @@ use crate::{FAMILY, LIMIT, request};
 
 /// Kafka's codes of resource types, pattern types, operations and permission types.
 const TOPIC: i8 = 2;
-const GROUP: i8 = 3;
+pub(super) const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
 const LITERAL: i8 = 3;
 const ALL: i8 = 2;
 const WRITE: i8 = 4;
-const DESCRIBE: i8 = 8;
+pub(super) const DESCRIBE: i8 = 8;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
@@ -63,7 +63,7 @@ async fn last_verdict(estate: &Estate) -> (Verdict, i64) {
 }
 
 /// Allows every client all operations on a resource of the source, except one.
-async fn deny(estate: &Estate, denied: i8, resource: i8, name: &'static str) {
+pub(super) async fn deny(estate: &Estate, denied: i8, resource: i8, name: &'static str) {
     let acl = |operation, permission| {
         AclCreation::default()
             .with_resource_type(resource)
@@ -80,7 +80,7 @@ async fn deny(estate: &Estate, denied: i8, resource: i8, name: &'static str) {
     assert!(response.unwrap().results.iter().all(|result| result.error_code == 0));
 }
 
-fn with_acls() -> BrokerConfig {
+pub(super) fn with_acls() -> BrokerConfig {
     BrokerConfig {
         authorizer: serde_json::from_str("\"acls\"").unwrap(),
         allow_everyone_if_no_acl_found: true,
@@ -135,7 +135,7 @@ async fn active_groups_outside_the_plan_are_listed_and_block_complete_unless_acc
     done(complete(&estate, accepted, false).await);
     let evidence = format!("{:?}", evidence(&estate).await);
     for part in [
-        "group flink receives no more records (--accept unplanned)",
+        "group flink receives no more records, and has no offsets on the target (--accept unplanned)",
         "group retired has committed offsets of views, and no members or commits in the last",
     ] {
         assert!(evidence.contains(part), "{part}");

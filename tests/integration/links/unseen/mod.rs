@@ -6,6 +6,7 @@ mod cutover;
 mod faust;
 mod monitors;
 mod pause;
+mod redeployed;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
