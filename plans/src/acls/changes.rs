@@ -155,8 +155,7 @@ impl AclComparison<'_> {
         let family = FamilyAcls::of(self);
         let Wanted { mut added_acls, removed_acls, mut restored, mut unfollowed, mut alarms } =
             self.wanted(&family, agreed, confirm);
-        let awaits_filling = added_acls.iter().any(|acl| self.exposes_fillers(acl));
-        added_acls.retain(|acl| !self.exposes_fillers(acl));
+        let awaits_filling = self.postpone_readers(&mut added_acls);
         let rule = AccessRule {
             source: self.at_source,
             target: self.at_target,
@@ -187,10 +186,20 @@ impl AclComparison<'_> {
         AclChanges { writes, restored: restored.iter().map(Acl::to_string).collect(), awaits_filling, alarms }
     }
 
-    fn exposes_fillers(&self, acl: &Acl) -> bool {
-        acl.allows
-            && acl.operation.allows(Operation::Read)
-            && self.situation.filling_topics.iter().any(|topic| acl.covers(ResourceType::Topic, topic))
+    /// Removes the grants that would let a consumer receive fillers, and returns whether there were any. A topic
+    /// that has no other ACL gets them at once, because `allow.everyone.if.no.acl.found` would open it to everyone.
+    fn postpone_readers(&self, added: &mut Vec<Acl>) -> bool {
+        let is_reader = |acl: &Acl| acl.allows && acl.operation.allows(Operation::Read);
+        let mut closed = Vec::from_iter(&self.situation.filling_topics);
+        closed.retain(|topic| {
+            let mut others = self.at_target.iter().chain(added.iter().filter(|acl| !is_reader(acl)));
+            others.any(|acl| acl.covers(ResourceType::Topic, topic))
+        });
+        let count = added.len();
+        added.retain(|acl| {
+            !is_reader(acl) || !closed.iter().any(|topic| acl.covers(ResourceType::Topic, topic))
+        });
+        added.len() < count
     }
 
     pub(super) fn wanted(
@@ -519,9 +528,8 @@ mod tests {
         vec![acl("User:ann", Operation::Read, true), acl("User:bob", Operation::Read, true)]
     }
 
-    /// The last of several comparisons, each of which has the source's and the target's ACLs.
-    fn last_of(listings: &[(&[Acl], &[Acl])], phase: Phase) -> AclChanges {
-        let situation = Situation {
+    fn situation(phase: Phase) -> Situation {
+        Situation {
             phase,
             moved_groups: BTreeSet::new(),
             have_producers_moved: phase == Phase::WritingBack,
@@ -529,7 +537,12 @@ mod tests {
             target_bootstrap: "target:9092".into(),
             target_ignores_subnets: false,
             filling_topics: BTreeSet::new(),
-        };
+        }
+    }
+
+    /// The last of several comparisons, each of which has the source's and the target's ACLs.
+    fn last_of(listings: &[(&[Acl], &[Acl])], phase: Phase) -> AclChanges {
+        let situation = situation(phase);
         let mut agreed = AgreedAcls::default();
         let mut last = None;
         for &(at_source, at_target) in listings {
@@ -550,6 +563,25 @@ mod tests {
     /// Both clusters have agreed on [`readers`], and the source now lists `at_source`.
     fn changes(at_source: Vec<Acl>, phase: Phase) -> AclChanges {
         last_of(&[(&readers(), &readers()), (&at_source, &readers())], phase)
+    }
+
+    #[test]
+    fn readers_wait_for_the_filling_unless_the_topic_would_have_no_acl() {
+        let situation = Situation { filling_topics: ["views".to_owned()].into(), ..situation(Phase::Linked) };
+        let own = [acl("User:towpath", Operation::Write, true)];
+        for (at_target, granted) in [(&own[..], 0), (&[], 2)] {
+            let comparison = AclComparison {
+                at_source: &readers(),
+                at_target,
+                topics: &["views".to_owned()],
+                groups: &[],
+                situation: &situation,
+                service: &["User:towpath".to_owned()],
+                link_principal: Some("User:towpath".to_owned()),
+            };
+            let changes = comparison.decide(&mut AgreedAcls::default(), |_| {});
+            assert_eq!((changes.writes.added().count(), changes.awaits_filling), (granted, granted == 0));
+        }
     }
 
     #[test]

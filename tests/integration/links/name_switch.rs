@@ -262,7 +262,7 @@ async fn an_undeclared_switch_to_a_kafka_target_with_other_offsets_raises_an_ala
     let service = estate
         .serve(json!({ "bootstrap": estate.name.address() }), json!({ "bootstrap": target.address }))
         .await;
-    assert_done(&try_link(&service, "").await);
+    assert_done(&try_link(&service, "offsets: translated").await);
     estate.name.switch(&target.address.to_string());
     status_when(&service, |status| mentions(&status.alarms, "would skip or repeat records")).await;
     service.close().await;

@@ -34,14 +34,16 @@ impl RestrictedService {
         let reads = is_on_topic && !is_write && !is_create;
         let mirrors = reads || (is_on_topic && is_write && acl.side == Side::Target && self.is_kafka);
         let is_on_group = acl.kind == ResourceType::Group;
+        let pads = acl.name.contains("towpath-padding-");
         match command {
             Command::Link => {
                 mirrors
+                    || (pads && acl.side == Side::Target)
                     || is_create
                     || (is_on_group && (acl.side == Side::Target || acl.operation == Operation::Describe))
             }
-            Command::Group(_) => mirrors || !is_on_topic,
-            Command::Producers(_) => is_on_topic && !is_create,
+            Command::Group(_) => mirrors || (!is_on_topic && (!pads || acl.side == Side::Target)),
+            Command::Producers(_) => pads || (is_on_topic && !is_create),
             // With a Kafka cluster as the target, the link has copied the direct write already.
             Command::StraysCopy => {
                 reads || (is_write && is_on_topic && acl.side == Side::Target && !self.is_kafka)
