@@ -107,6 +107,21 @@ fn a_freeze_in_any_step_of_a_request_does_not_close_its_connection() {
 }
 
 #[test]
+fn a_freeze_during_a_write_to_the_wal_rejects_no_other_write() {
+    let mut world = cluster();
+    let owner = world.owner("events", 0);
+    for step in 1..=4 {
+        produce_once_each(&world, 0, 1, Duration::ZERO);
+        world.run_for(step * world.tick);
+        world.pause(owner, ms(8_000));
+        for _ in 0..450 {
+            world.run_for(world.tick);
+            assert!(world.broker(owner).partitions.accepting().is_ok(), "step {step}");
+        }
+    }
+}
+
+#[test]
 fn a_short_loss_of_the_network_evicts_nobody() {
     let mut world = cluster();
     let before = world.image().brokers.clone();

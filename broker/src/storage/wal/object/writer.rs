@@ -32,6 +32,9 @@ use crate::storage::wal::{WalError, WalRecord};
 const HOLD_AFTER_REQUESTS: u32 = 2;
 /// In request timeouts: how long a stopping broker waits for a put.
 const GIVE_UP_AFTER_REQUESTS: u32 = 5;
+/// The writer wakes this often while a put is in flight, so that it notices a freeze of the process.
+const TICK: Duration = Duration::from_millis(250);
+const FREEZE_MIN: Duration = Duration::from_secs(1);
 /// A put is repeated once it has taken this many times as long as the median put.
 const HEDGE_AFTER_PUTS: u32 = 4;
 /// Takes the place of the median until a put has finished.
@@ -119,14 +122,26 @@ impl Writer {
 
     async fn write(&mut self) -> Result<(), WalError> {
         let mut failure = self.shared.failure();
+        let mut ran_at = self.slots.env.elapsed();
+        // A put that was in flight during a freeze says nothing about the store. Suspending the WAL for it would
+        // reject the requests that have waited for the end of the freeze.
+        let mut resumed_at = ran_at;
         loop {
+            let now = self.slots.env.elapsed();
+            if now > ran_at + FREEZE_MIN {
+                resumed_at = now;
+            }
+            ran_at = now;
             self.trim();
             let next_put = self.put_what_is_due()?;
             if self.is_done() {
                 return self.put_closed().await;
             }
             let next_check = self.checked_at + self.put_timeout() / 4;
-            let stuck = self.in_flight.front().map(|group| next_check.max(group.began + self.put_timeout()));
+            let stuck = self
+                .in_flight
+                .front()
+                .map(|group| next_check.max(group.began.max(resumed_at) + self.put_timeout()));
             let env = self.slots.env.clone();
             tokio::select! {
                 biased;
@@ -140,6 +155,7 @@ impl Writer {
                 }
                 () = self.shared.task.notified() => {}
                 () = until(&env, next_put), if next_put.is_some() => {}
+                () = env.sleep(TICK), if stuck.is_some() => {}
                 () = until(&env, stuck), if stuck.is_some() => self.stuck()?,
             }
         }
