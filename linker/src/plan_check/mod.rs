@@ -218,7 +218,7 @@ impl PlanChecker {
                 plan.target
             );
             let fix = "if no application stores offsets outside Kafka, set `offsets: translated`";
-            return Err(one(file.problem_at("offsets", message, fix)));
+            return Err(one(file.problem_at("target", message, fix)));
         }
         let has_name = self.config.clusters.get(&plan.source).is_some_and(|it| it.client_bootstrap.is_some());
         if has_name && plan.translates_offsets() && !features.keeps_offsets {

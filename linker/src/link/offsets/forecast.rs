@@ -150,7 +150,7 @@ impl Forecast<'_> {
         if !remedies.is_empty() {
             fix = format!("{}; or {fix}", remedies.join(", and "));
         }
-        Err(LinkerError::Plan(PlanError { problems: vec![self.file.problem_at("offsets", message, fix)] }))
+        Err(LinkerError::Plan(PlanError { problems: vec![self.file.problem_at("target", message, fix)] }))
     }
 
     async fn observe(&self) -> Result<Needs, LinkerError> {

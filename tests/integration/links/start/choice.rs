@@ -27,8 +27,9 @@ use crate::{FAMILY, LIMIT, request};
 async fn needed_begins_an_hour_before_the_slowest_group_and_copies_state_whole() {
     for kind in TARGETS {
         let estate = with_history(kind).await;
-        add_topic(&estate, NewTopic::new("views-latest", 1).with_config("cleanup.policy", "compact,delete"))
-            .await;
+        let compacted = NewTopic::new("views-latest", 1).with_config("cleanup.policy", "compact,delete");
+        // The target reports its producer ID expiry as Kafka did before 3.4.
+        add_topic(&estate, compacted.with_config("delete.retention.ms", "604800000")).await;
         add_topic(&estate, NewTopic::new("views-changelog", 1)).await;
         add_topic(&estate, NewTopic::new("views-unread", 1)).await;
         let uncommitted = TopicPartition::new("views", 1);
