@@ -35,7 +35,7 @@ async fn towpath(estate: &Estate, arguments: &str) -> Result<String> {
 fn write_plan(estate: &Estate, scanned: &Cluster) {
     let plan = format!(
         "# Proposed by `towpath discover` for cluster {}.\n\
-         family: {FAMILY}\nsource: legacy\ntarget: cluster\ntopics: [{TOPIC}]\n\
+         family: {FAMILY}\nsource: legacy\ntarget: cluster\noffsets: translated\ntopics: [{TOPIC}]\n\
          groups: [{{ name: {GROUP}, pause_max: 20s }}]\ngates: {{ lag_max: 10m, uncompared_max: 10m }}\n",
         scanned.client.cluster_id()
     );
